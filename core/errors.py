@@ -116,6 +116,15 @@ class Conflict(QueueError):
     """Raised when a change loses a race or breaks a rule, as when a retried job's unique key is taken."""
 
 
+class Duplicate(Conflict):
+    """Raised when a push with `on_duplicate="raise"` has a taken id or unique key. Its transaction stays usable."""
+
+    @property
+    def job_id(self) -> str:
+        """The id of the job that has the id or holds the key."""
+        return str(self.job)
+
+
 # Limits and servers ---------------------------------------------------------------------------------------------------
 
 

@@ -21,6 +21,7 @@ from callboard.core.errors import (
 from callboard.core.records import JobState, PoolView, QueueLimits
 from callboard.core.storage.batches import ids_in
 from callboard.core.storage.placement import AGING_STRICT_S
+from callboard.core.storage.unique_keys import bare_key
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -86,7 +87,10 @@ def ran_again(job_id: str, token: Token | None) -> Conflict:
 
 def key_held(job_id: str, holder: str, key: str | None) -> Conflict:
     """Return the error for a failed job whose unique key another one holds."""
-    return Conflict(f"job {holder} holds the unique key {key!r} now; cancel it first, or forget this one", job=job_id)
+    return Conflict(
+        f"job {holder} holds the unique key {bare_key(key or '')!r} now; cancel it first, or forget this one",
+        job=job_id,
+    )
 
 
 def not_fresh() -> Conflict:

@@ -10,14 +10,13 @@ from callboard.api.bodies import FieldError, Pushed, to_json
 from callboard.api.problems import Refusal, invalid
 from callboard.api.scopes import check_id
 from callboard.core.body import read_body
-from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.scheduling.replace import live_holder
 from callboard.core.storage.push_errors import after_push
+from callboard.pushes.duplicates import id_conflict
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, push_debounced
 from callboard.pushes.shared_writes import push_one
-from callboard.pushes.taken_ids import warn_of_cancelled
 from callboard.reads.jobs import tenant_of
 
 if TYPE_CHECKING:
@@ -97,9 +96,7 @@ def _write(store: JobStore, token: ApiToken, new: NewJob, request_id: str | None
 
 def _check_holder(store: JobStore, token: ApiToken, new: NewJob, holder_id: str) -> None:
     holder = find_job(store, holder_id)
-    if holder is not None and (
-        not token.covers(holder.name, tenant_of(holder)) or (holder.id == new.id and holder.name != new.name)
-    ):
+    if holder is not None and not token.covers(holder.name, tenant_of(holder)):
         raise Refusal(409, "Conflict", "a job of another name or tenant has this id or unique key: use another one")
-    if holder is not None and holder.id == new.id and holder.state is JobState.CANCELLED:
-        warn_of_cancelled([new.id])
+    if holder is not None and holder.id == new.id and (error := id_conflict(store, new, holder)) is not None:
+        raise Refusal(409, "Conflict", error.message)

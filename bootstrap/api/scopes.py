@@ -21,6 +21,7 @@ from callboard.core.grants import matches
 from callboard.core.registry import registry
 from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.ids import CHILD
+from callboard.core.storage.unique_keys import bare_key
 from callboard.pushes.job_template import SCOPE_HEADER, Debounced
 from callboard.pushes.tenant_scope import encode_scope
 
@@ -81,7 +82,7 @@ class KeyScopes:
             if not owns_key(token, own, fill(own.text, words), self._patterns()):
                 if own.kind not in UNIQUE_KINDS:  # a scoped key would lose its state, or evade its limit
                     raise Refusal(403, "KeyOutOfScope", f"the job's {refusal_reason(token, own)}")
-                job = _with_unique(job, scoped_key(str(job.unique), token))
+                job = _with_unique(job, _of_token(str(job.unique), token))
                 self._warn_scoped(own)
             elif own.kind == "unique" and own.shared and token.tenant and is_delayed:
                 raise Refusal(
@@ -106,6 +107,12 @@ class KeyScopes:
                 own.job,
                 own.text,
             )
+
+
+def _of_token(stored: str, token: ApiToken) -> str:
+    """Return the token's variant of a stored key, which still belongs to the same job."""
+    bare = bare_key(stored)
+    return scoped_key(bare, token) + stored.removeprefix(bare)
 
 
 def _with_unique(job: NewJob, key: str) -> NewJob:

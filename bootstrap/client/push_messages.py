@@ -17,12 +17,11 @@ from callboard.core.cluster.command_check import PUSH_MAX, check_job
 from callboard.core.definitions.definition import BoundJob
 from callboard.core.job import Job
 from callboard.core.messages import Pushed, PushJobs
-from callboard.core.records import NewJob
-from callboard.core.storage.push_errors import after_push
+from callboard.core.records import NewJob, PushReceipt
 from callboard.pushes.batches import reporting_written
+from callboard.pushes.duplicates import check_receipt, with_chosen_ids
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, JobsTogether, push_debounced
-from callboard.pushes.taken_ids import chosen_ids, report_cancelled, report_duplicates
 from callboard.queue import bound_job
 from callboard.queue.unnamed_store import check_push
 
@@ -83,7 +82,7 @@ def _prepare(queue: Queue, job: object) -> _Prepared | Callable[[], str]:
         return partial(queue.push, job)
     call = bound_job(job)
     record = queue.prepare(call, {})
-    if isinstance(record, Debounced):
+    if isinstance(record, Debounced) or record.on_duplicate == "raise":
         return partial(queue.push, call)
     return _Prepared(record, call)
 
@@ -95,9 +94,11 @@ def _send(queue: Queue, jobs: Sequence[_Prepared], send: Callable[[PushJobs], Me
         reply = send(PushJobs(records))
         if not isinstance(reply, Pushed):
             return [record.id for record in records]
-        with after_push(record.id for record in records):
-            report_cancelled(queue.store, chosen_ids(records))  # the reply does not say which jobs were new
-            report_duplicates(queue.store, records, reply.ids)
+        # The reply does not say which jobs were new, so only those with generated ids count as such.
+        own = [record for record, found in zip(records, reply.ids, strict=True) if record.id == found]
+        check_receipt(
+            queue.store, records, PushReceipt(reply.ids, len(own) - len(with_chosen_ids(own)), notified=False)
+        )
         return reply.ids
 
     definitions = [job.call.definition for job in jobs if job.call is not None]

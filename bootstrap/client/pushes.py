@@ -18,11 +18,11 @@ from callboard.core.messages import (
     PushJobs,
 )
 from callboard.core.registry import registry
-from callboard.core.storage.push_errors import after_push, before_push
+from callboard.core.storage.push_errors import before_push
+from callboard.pushes.duplicates import check_receipt
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, job_of_spec, push_debounced
 from callboard.pushes.shared_writes import push_one
-from callboard.pushes.taken_ids import possible_repeats, report_cancelled, report_duplicates
 from callboard.queue import DEFAULT_QUEUE, bound_job
 from callboard.queue.unnamed_store import check_push
 
@@ -129,7 +129,5 @@ class ClientPushes(ClientNodes):
             return push_debounced(self.store, job)
         check_command(PushJobs((job,)))
         receipt = push_one(self.store, job)
-        with after_push((job.id,)):
-            report_cancelled(self.store, list(possible_repeats((job,), receipt)))
-            report_duplicates(self.store, (job,), receipt.ids)
+        check_receipt(self.store, (job,), receipt)
         return receipt.ids[0]

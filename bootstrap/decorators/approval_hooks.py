@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
@@ -11,7 +12,7 @@ from callboard.backends.durable.step_history import store_of_jobs
 from callboard.core.definitions.calls import called_by
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable.approvals import HOOK_PREFIX
-from callboard.core.errors import InvalidArgument
+from callboard.core.errors import Conflict, InvalidArgument
 from callboard.core.registry import origin_of, registry
 from callboard.core.storage.store_clock import instant
 
@@ -102,4 +103,6 @@ def _push(definition: JobDefinition, asker: JobContext, asked: Asked) -> None:
         for name in ("tenant", "tags")
         if (value := getattr(asker, name)) and not getattr(definition.options, name)
     }
-    Queue(store_of_jobs(), "", asker.queue).push(definition.bind(arguments, {}), id=f"approval.{digest}", **inherited)
+    queue = Queue(store_of_jobs(), "", asker.queue)
+    with suppress(Conflict):  # an earlier run has pushed it, and it was cancelled
+        queue.push(definition.bind(arguments, {}), id=f"approval.{digest}", **inherited)

@@ -87,7 +87,7 @@ class TaskBackend(BaseTaskBackend):
         if not _is_unique(kind, options):  # its id is a new one each time
             record_repeatable(task.module_path)
         if found != result.id:  # another one holds the task's unique key
-            return self.get_result(found)
+            return self._result_of_holder(found, result)
         signals.task_enqueued.send(type(self), task_result=result)
         return result
 
@@ -132,8 +132,16 @@ class TaskBackend(BaseTaskBackend):
         for result in new.values():
             signals.task_enqueued.send(type(self), task_result=result)
         with after_push(ids):
-            known = new | {found: self.get_result(found) for found in set(ids) - new.keys()}
+            duplicates = {found: result for result, found in zip(results, ids, strict=True) if found not in new}
+            known = new | {found: self._result_of_holder(found, result) for found, result in duplicates.items()}
         return [known[found] for found in ids]
+
+    def _result_of_holder(self, holder_id: str, duplicate: Any) -> Any:
+        """Return the result of the job that holds a duplicate's unique key, which may not be committed yet."""
+        try:
+            return self.get_result(holder_id)
+        except TaskResultDoesNotExist:
+            return changed(duplicate, id=holder_id)
 
     def push_options(self, task: Any, enqueued_at: datetime | None) -> dict[str, Any]:
         """Return the push options for a task's job. Internal.

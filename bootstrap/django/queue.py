@@ -13,11 +13,11 @@ from callboard import testing
 from callboard.connections.state import Framework
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import InvalidArgument
-from callboard.core.storage.batches import ids_in
 from callboard.django import conf
 from callboard.django.threads import on_djangos_thread
 from callboard.django.transactions import open_connections, open_transaction
 from callboard.django.waits import CheckedWaits
+from callboard.pushes import deferred
 from callboard.queue.redirects import own, redirect_like, target_of
 
 if TYPE_CHECKING:
@@ -95,12 +95,10 @@ class DjangoQueue(CheckedWaits):
         if connection is None or (transaction := self._transaction()) is None:
             return write(jobs, connection)
         if connection is _AFTER_COMMIT:
-            ids = tuple(ids_in(jobs))
-            transaction.defer(lambda: write(jobs), [("pushed", one) for one in ids])
-        else:
-            ids = write(jobs, connection)
-            if connection is transaction.connection:
-                transaction.mark([("pushed", one) for one in ids])
+            return deferred.push(transaction, self.store, jobs, write)
+        ids = write(jobs, connection)
+        if connection is transaction.connection:
+            transaction.mark([("pushed", one) for one in ids])
         return ids
 
     async def _beside(self, connection: object, push: Callable[[object], T]) -> T:

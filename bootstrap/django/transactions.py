@@ -183,6 +183,10 @@ class DjangoTransaction:
         """See Transaction."""
         return any(mark in _pending_of(one).marks for one in self._opened)
 
+    def marked(self, kind: str) -> list[str]:
+        """See Transaction."""
+        return [value for one in self._opened for of, value in _pending_of(one).marks if of == kind]
+
     def write_deferred(self) -> None:
         """See Transaction."""
         for one in self._opened:

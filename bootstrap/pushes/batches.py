@@ -131,7 +131,6 @@ class Batches:
 
     Attributes:
         delays_s: The delays of the jobs read so far.
-        has_unique: True if one of those has a unique key.
     """
 
     def __init__(
@@ -169,7 +168,6 @@ class Batches:
         self._unwritten: deque[list[_Checked]] = deque()
         """The writes passed to the store and not yet confirmed."""
         self.delays_s: set[float] = set()
-        self.has_unique = False
         self._read_ahead()
 
     def write(self, push: Push, written: list[str], *, joined: bool) -> list[str]:
@@ -260,7 +258,6 @@ class Batches:
                     job=definition.name,
                 )
             self.delays_s.add(found[0].delay_s)
-            self.has_unique |= found[0].is_unique
         return found[0]
 
     def __iter__(self) -> Iterator[Sequence[NewJob]]:

@@ -10,13 +10,15 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, cast
 
 from callboard.core.commands.reschedule import due_ms_of, reschedule_one
 from callboard.core.durable.refusals import refused_among
-from callboard.core.errors import Conflict, NotFound
+from callboard.core.errors import Conflict, InvalidArgument, NotFound
 from callboard.core.lifecycle import LIVE
 from callboard.core.messages import CancelJob, RescheduleJob
 from callboard.core.records import CancelResult, JobState
 from callboard.core.scheduling.debounce import find_job
+from callboard.core.storage.batches import firsts_in, ids_in
 from callboard.core.storage.ids import flow_of
 from callboard.pushes import events, posts
+from callboard.pushes.duplicates import cancelled_id, check_ids, with_chosen_ids
 from callboard.reads.results import unknown
 
 if TYPE_CHECKING:
@@ -26,10 +28,13 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Put
     from callboard.core.messages import Done, Message
     from callboard.core.ports import JobStore
-    from callboard.core.records import NewJob
+    from callboard.core.records import NewJob, PushReceipt
 
-Mark = tuple[Literal["pushed", "changed", "cancelled", "event"], str]
-"""What a transaction has done, and the id that it concerns. "changed" has that of the job's workflow, if any."""
+Mark = tuple[Literal["pushed", "changed", "cancelled", "event", "key", "holder"], str]
+"""What a transaction has done, and the id that it concerns. "changed" has that of the job's workflow, if any.
+
+A push that waits for the commit marks its unique key as a "key", and its id with that key as a "holder".
+"""
 _LOG: Final = logging.getLogger(__name__)
 
 
@@ -65,6 +70,10 @@ class Transaction(Protocol):
 
     def has(self, mark: Mark) -> bool:
         """Return True if a write has left this mark."""
+        ...
+
+    def marked(self, kind: str) -> list[str]:
+        """Return what the marks of a kind concern."""
         ...
 
     def write_deferred(self) -> None:
@@ -161,6 +170,75 @@ def cancel(transaction: Transaction, store: JobStore, job_id: str, order: Callab
     if not transaction.has(("cancelled", job_id)):
         transaction.defer(write, [("cancelled", job_id), ("changed", flow_of(job_id))])
     return CancelResult.REQUESTED
+
+
+def push(
+    transaction: Transaction, store: JobStore, jobs: Sequence[NewJob], write: Callable[[Sequence[NewJob]], object]
+) -> tuple[str, ...]:
+    """Push after the commit, and return the ids.
+
+    Raises:
+        InvalidArgument: A job is to raise for a duplicate, which only the commit can show.
+        Conflict: An id is that of another kind of job, or of a cancelled one.
+    """
+    for job in firsts_in(jobs):
+        if job.on_duplicate == "raise":
+            raise InvalidArgument(
+                'on_duplicate="raise" does not work in a transaction on another database than the store\'s, since the '
+                "push waits for the commit: push in `on_commit`",
+                job=job.name,
+            )
+    _refuse_cancelled(transaction, chosen := with_chosen_ids(jobs))
+    check_ids(store, chosen)
+    holders = _defer_push(transaction, jobs, write)
+    return tuple(holders.get(job_id, job_id) for job_id in ids_in(jobs))
+
+
+def after_cancels(
+    transaction: Transaction, jobs: Sequence[NewJob], receipt: PushReceipt, write: Callable[[Sequence[NewJob]], object]
+) -> PushReceipt:
+    """Defer the jobs of a push whose keys the transaction's cancels free, and return the receipt as it will be.
+
+    Raises:
+        Conflict: The transaction cancels a job with one of these ids.
+    """
+    _refuse_cancelled(transaction, jobs)
+    found = dict(zip(ids_in(jobs), receipt.ids, strict=True))
+    freed = {job_id for job_id, holder in found.items() if transaction.has(("cancelled", holder))}
+    if not freed:
+        return receipt
+    later = [job for job in jobs if flow_of(job.id) in freed]
+    holders = _defer_push(transaction, later, write)
+    found |= {job_id: holders.get(job_id, job_id) for job_id in freed}
+    new = sum(flow_of(job.id) not in holders for job in later)
+    return receipt._replace(ids=tuple(found[job_id] for job_id in ids_in(jobs)), new=receipt.new + new)
+
+
+def _refuse_cancelled(transaction: Transaction, jobs: Sequence[NewJob]) -> None:
+    for job in jobs:
+        if transaction.has(("cancelled", job.id)):
+            raise cancelled_id(job)
+
+
+def _defer_push(
+    transaction: Transaction, jobs: Sequence[NewJob], write: Callable[[Sequence[NewJob]], object]
+) -> dict[str, str]:
+    """Write jobs after the commit, except for duplicates of those that wait for it too. Return their holders by id."""
+    keys = {job.id: job.unique for job in firsts_in(jobs) if job.unique is not None and not job.replaces}
+    taken: dict[str, str] = {}
+    if any(transaction.has(("key", key)) for key in keys.values()):
+        earlier = (one.split(" ", 1) for one in transaction.marked("holder"))
+        taken = {key: job_id for job_id, key in earlier if not transaction.has(("cancelled", job_id))}
+    holders, marks = dict[str, str](), list[Mark]()
+    for job_id, key in keys.items():
+        if taken.setdefault(key, job_id) == job_id:
+            marks += ("key", key), ("holder", f"{job_id} {key}")
+        else:
+            holders[job_id] = taken[key]
+    if kept := [job for job in jobs if flow_of(job.id) not in holders] if holders else jobs:
+        marks += [("pushed", job_id) for job_id in ids_in(kept)]
+        transaction.defer(partial(write, kept), marks)
+    return holders
 
 
 def reschedule(

@@ -182,6 +182,11 @@ def refuse_id(job: str) -> InvalidArgument:
     return refuse_debounced(job, "with id=", "all its pushes get one id, and to push it again does no harm")
 
 
+def refuse_on_duplicate(job: str, where: str) -> InvalidArgument:
+    """Return the error for a job that is to raise Duplicate where nobody could catch that."""
+    return InvalidArgument(f'job {job!r} has on_duplicate="raise", which does not work {where}: leave it out', job=job)
+
+
 _NOTHING: Final[Mapping[str, Any]] = MappingProxyType({})
 _spare_packers: Final[list[Packer]] = []
 """Reusable packers: creating one takes longer than encoding a job."""
@@ -198,8 +203,12 @@ class JobTemplate:
         *,
         has_failed_hook: bool,
         annotations: JobAnnotations | None = None,
+        key_owner: str | None = None,
     ) -> None:
-        """Take merged, validated options, the fallback `queue`, and the `annotations` of the job's code."""
+        """Take merged, validated options, the fallback `queue`, and the `annotations` of the job's code.
+
+        A unique key belongs to `key_owner`, by default the job's name.
+        """
         unique = options.unique
         self._name = name
         self._queue = options.queue or queue
@@ -216,7 +225,7 @@ class JobTemplate:
             options.max_attempts,
             options.timeout_s,
             options.backoff,
-            None if unique is None else unique.key,
+            None if unique is None else unique.stored_key(key_owner or name),
             has_failed_hook,
             UniqueUntil.DONE if unique is None else unique.holds,
             None if unique is None else unique.period_s,
@@ -240,6 +249,8 @@ class JobTemplate:
             False,
             options.eta_ms,
             self.replaces,
+            False,
+            options.on_duplicate,
         )
 
     @cached_property
@@ -313,6 +324,8 @@ def _may_wait(options: JobOptions) -> bool:
 def _debounce_s(name: str, options: JobOptions) -> float | None:
     if name == FLOW_NAME:
         raise InvalidArgument("a workflow can't be debounced: debounce a job that pushes or runs it")
+    if options.on_duplicate == "raise":
+        raise refuse_debounced(name, 'with on_duplicate="raise"', "its last push wins, so none is a duplicate")
     if options.delay_s:
         raise refuse_debounced(name, "with a delay or an eta", "both say when it may start, so leave one out")
     return None if options.unique is None else options.unique.debounce_s

@@ -27,6 +27,7 @@ from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import REQUEST, REQUEST_TTL_MS, WAIT_LIST, find_job
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.key_lists import serial_key, tenant_and_keys
+from callboard.pushes.job_template import refuse_on_duplicate
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -84,6 +85,8 @@ def _inbox_id_of_reader(job: NewJob) -> str:
             f"job {job.name!r} can't read a key's inbox with unique= or at_most_once=: a key has one "
             "reader anyway, which runs again after each wait; leave the option out"
         )
+    if job.on_duplicate == "raise":
+        raise refuse_on_duplicate(job.name, "in a post")
     return inboxes.inbox_id_of_key(key)
 
 

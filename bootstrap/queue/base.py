@@ -79,11 +79,14 @@ class QueueBase:
             queue = None if self._whole else self.name
         return filter_of({**conditions, "queue": queue}, self.store.store_now_ms, only_reads=only_reads)
 
-    def _reading_within(self, connection: object) -> AbstractContextManager[None]:
-        """Return a block whose store reads never wait for the caller's transaction to free its server connection."""
+    def _reading_within(self, connection: object, *, always: bool = False) -> AbstractContextManager[None]:
+        """Return a block whose store reads never wait for the caller's transaction to free its server connection.
+
+        With `always`, they are made in that transaction, and see its jobs.
+        """
         if connection is None or getattr(self.store, "is_stand_in", False) or not isinstance(self.store, JoiningStore):
             return nullcontext()
-        return cast("SqlStore", self.store).reading_within(connection)
+        return cast("SqlStore", self.store).reading_within(connection, always=always)
 
     def _clock(self, connection: object) -> Callable[[], int]:
         """Return the function that reads the store's time for a push."""

@@ -10,7 +10,7 @@ from callboard.backends.forks import ProcessLock
 from callboard.core.body import decode_body
 from callboard.core.checks import did_you_mean, name_of, seconds
 from callboard.core.definitions.definition import BoundJob
-from callboard.core.definitions.options import OPTIONS
+from callboard.core.definitions.options import PUSH_OPTIONS
 from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule, UnknownOption
 from callboard.core.events import LEVELS
 from callboard.core.job import Job
@@ -23,7 +23,7 @@ from callboard.core.scheduling.stored_cron import check_flow, put_schedule, read
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.store_clock import instant
 from callboard.pushes.cron_entries import push_due, sync_entries
-from callboard.pushes.job_template import Debounced, JobsTogether, refuse_debounced
+from callboard.pushes.job_template import Debounced, JobsTogether, refuse_debounced, refuse_on_duplicate
 from callboard.queue import bound_job
 from callboard.queue.unnamed_store import check_push
 
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
     from callboard.queue import Queue
 
 _LOG: Final = logging.getLogger("callboard.scheduler")
-_OPTIONS: Final = tuple(option.name for option in OPTIONS.values() if option.of_push and option.field)
-_OF_ONE_JOB: Final = frozenset(option.name for option in OPTIONS.values() if option.of_push and not option.field)
+_OF_ONE_JOB: Final = frozenset({"id", "eta", "on_duplicate"})
+_OPTIONS: Final = tuple(name for name in PUSH_OPTIONS if name not in _OF_ONE_JOB)
 _FLOW_ID: Final = "flow"
 """The placeholder id of a workflow stored in an entry. Each tick replaces it."""
 
@@ -299,6 +299,8 @@ class Scheduler:
             return jobs
         bound_job(job).definition.refuse_single("at the ticks of a cron entry")
         new = self.queue.prepare(job, options)
+        if new.on_duplicate == "raise":
+            raise refuse_on_duplicate(new.name, "at the ticks of a cron entry")
         if isinstance(new, Debounced):
             raise refuse_debounced(new.name, "at the ticks of a cron entry", "give the entry a plain key, unique=...")
         return [new]

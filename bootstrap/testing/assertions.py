@@ -16,6 +16,7 @@ from callboard.core.job import Job
 from callboard.core.registry import arguments_of, registry
 from callboard.core.scheduling.replacements import replacements_of
 from callboard.core.storage.key_lists import serial_key, spec_of, tenant_and_keys
+from callboard.core.storage.unique_keys import bare_key
 from callboard.decorators.jobs import FunctionJob
 from callboard.testing.queues import store_of
 from callboard.testing.report import call_text, listing
@@ -235,7 +236,7 @@ def _pushed(job: NewJob, unique: str | None) -> PushedJob:
         headers,
         job.delay_s,
         job.priority,
-        unique,
+        unique and bare_key(unique),
         job.max_attempts,
         job.timeout_s,
         tags,

@@ -33,6 +33,7 @@ from callboard.core.scheduling.replacements import with_key
 from callboard.core.storage.history import has_slept, may_have_run
 from callboard.core.storage.ids import flow_of, is_member
 from callboard.core.storage.key_lists import serial_key, tenant_and_keys
+from callboard.core.storage.unique_keys import bare_key
 from callboard.core.text.printable import span, truncated
 from callboard.monitoring.why import reason_of
 from callboard.reads.inboxes import read_inbox
@@ -411,7 +412,7 @@ def _facts(record: JobRecord) -> list[tuple[str, str]]:
     if view.progress is not None:
         facts.append(("Progress", progress_text(view)))
     if record.unique is not None:
-        facts.append(("Unique key", record.unique))
+        facts.append(("Unique key", bare_key(record.unique)))
     if (result := shown_result(view)) is not None:
         facts.append(("Returned", value_text(result, ARGUMENTS_MAX)))
     return [*facts, *((f"Header {name}", value) for name, value in view.headers.items())]

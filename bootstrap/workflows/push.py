@@ -16,7 +16,7 @@ from callboard.core.storage.ids import FLOW_NAME, MEMBER, SINGLE, id_in_step
 from callboard.core.storage.key_spec import keys_of, limit_option, merge_costs, pack_key_spec, unpack_key_spec
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body
-from callboard.pushes.job_template import JobTemplate
+from callboard.pushes.job_template import JobTemplate, refuse_on_duplicate
 from callboard.queue import template_of
 from callboard.workflows.steps import results_in, with_results
 
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 _INHERITED: Final = tuple(option.name for option in OPTIONS.values() if option.workflow == "inherited")
 """Options that a workflow's jobs inherit, unless their steps set them."""
+_DEFAULT_NAMES: Final = frozenset({"workflow", "chain", "group", "chord"})
 
 
 class FlowPush:
@@ -105,8 +106,14 @@ class FlowPush:
         """Build the root job, which waits for all others. Its body carries tenant and limit for jobs added later."""
         body = pack_body(self.plan(), name, carried(self._options))
         own = replace(self._options, delay_s=None, eta_ms=None, limit=None, tenant=None)
-        template = JobTemplate(FLOW_NAME, own, self._queue, has_failed_hook=False)
+        template = JobTemplate(FLOW_NAME, own, self._queue, has_failed_hook=False, key_owner=self._key_owner(name))
         return replace(template.job(flow_id, body), waits=True)
+
+    def _key_owner(self, name: str) -> str:
+        """Return what the workflow's unique key belongs to: its name or, if it was given none, its first job's."""
+        if name in _DEFAULT_NAMES:
+            return f"{FLOW_NAME} of {next((job.definition.name for step in self._steps for job in step.jobs), '')}"
+        return f"{FLOW_NAME} named {name.replace('@', ' ')}"  # in a job's name, a version would follow
 
     def jobs(self, flow_id: str, taken: Collection[str], source: Callable[[str], AddedStep]) -> Iterator[NewJob]:
         """Yield the jobs of all steps. Raises InvalidArgument.
@@ -156,6 +163,8 @@ class FlowPush:
                     f"job {definition.name!r} is unique by its own settings, and no job of a workflow"
                     " can be: it would leave a step without it; push the workflow with unique="
                 )
+            if new.on_duplicate == "raise":
+                raise refuse_on_duplicate(definition.name, "in a workflow's step or a child job")
             yield _with_keys(new, keys) if own_keys and keys else new
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final
 
@@ -50,6 +51,7 @@ from callboard.core.messages import (
 )
 from callboard.core.storage.key_spec import COST_MAX, KEY_MAX
 from callboard.core.storage.retention import check_rule
+from callboard.core.storage.unique_keys import bare_key
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
@@ -208,7 +210,7 @@ def check_job(job: NewJob) -> None:
     name_of(job.name, "job name")
     if job.waits:
         raise InvalidArgument(f"job {job.id!r} is not in a workflow, and can't wait for other jobs", job=job.id)
-    check_options(job, STORED)
+    check_options(replace(job, unique=bare_key(job.unique)) if job.unique else job, STORED)
     seconds(job.delay_s, "delay")
     if job.eta_ms is not None:
         whole(job.eta_ms, "eta_ms", 1, INSTANT_MAX_MS)

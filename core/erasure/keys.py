@@ -24,6 +24,7 @@ from callboard.core.monitoring.stored_periods import PERIOD
 from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.key_lists import spec_of
 from callboard.core.storage.retention import RetentionRule
+from callboard.core.storage.unique_keys import bare_key
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -57,7 +58,7 @@ class KeySearch:
         names = {
             *_key_names(store),
             *self._rules,
-            *(one.unique_key for one in found.tombstones if one.id not in found.jobs),
+            *(bare_key(one.unique_key) for one in found.tombstones if one.id not in found.jobs),
         }
         candidates = {*names, *users.own, *map(Names(()).of, users.own)} - self.shared
         self.keys = set(filter(users.owns_key, candidates)) | self.states

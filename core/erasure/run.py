@@ -25,6 +25,7 @@ from callboard.core.scheduling import debounce
 from callboard.core.scheduling.stored_cron import remove_schedule
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.job_states import in_parts, states_of
+from callboard.core.storage.unique_keys import bare_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -157,7 +158,7 @@ class Erasure:
             store.erase(part, found.until_ms)
         if tag:  # a job whose arguments were pruned is found only by the index
             self._unindex(ids, tags.all_lists(store, tag) if is_all and not found.users.similar else ())
-        tombstones = [one for one in found.tombstones if one.id in ids or one.unique_key in keys.keys]
+        tombstones = [one for one in found.tombstones if one.id in ids or bare_key(one.unique_key) in keys.keys]
         for page in list(in_parts(tombstones, PAGE)) or [()]:  # at least one call, which makes all the above durable
             store.erase((), found.until_ms, page)
 

@@ -25,6 +25,7 @@ from callboard.core.scheduling import debounce
 from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.storage.job_states import in_parts
+from callboard.core.storage.unique_keys import bare_key
 from callboard.core.workflows.progress import plan_of
 from callboard.core.workflows.stored_plans import RESULT, read_flows
 
@@ -93,7 +94,7 @@ class JobSearch:
         return customer.name in spellings
 
     def _may_be_own(self, one: Tombstone) -> bool:
-        key = one.unique_key
+        key = bare_key(one.unique_key)
         return one.id in self.jobs or bool(key and (key in self._customer.keys or self._customer.is_named_in(key)))
 
     def _scan(self) -> set[str]:

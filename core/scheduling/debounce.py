@@ -15,9 +15,7 @@ So a push either joins that job or starts the next one, whichever node leads.
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
-from hashlib import sha256
 from itertools import compress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -32,6 +30,7 @@ from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList
 from callboard.core.records import CancelResult, JobRecord, JobState
 from callboard.core.scheduling.stored_cron import job_data, job_in
 from callboard.core.storage.key_lists import is_of_tenant
+from callboard.core.storage.unique_keys import bare_key, suffix_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -56,7 +55,6 @@ _AGAIN_MS: Final = 5_000
 """The delay after which a job that can't be pushed is tried again, so that it blocks no others."""
 _CANCEL_S: Final = 60.0
 """The delay of a job that is pushed only to be cancelled, so that no node gets it between the two operations."""
-_OF_NAME: Final = r" ~job [0-9a-f]{24}\Z"
 
 
 class Head(NamedTuple):
@@ -98,7 +96,7 @@ def push(
 
     A push that repeats a `request_id` changes nothing. `before_replace` gets the pending job's id, and may raise.
     """
-    second = f"{key} ~job {sha256(job.name.encode()).hexdigest()[:24]}"
+    second = key + suffix_of(job.name)
 
     def decide(found: Found) -> tuple[Change | None, str]:
         plain, named, *requests = found.entries
@@ -266,7 +264,7 @@ def record_of(store: KvStore, job_id: str, row: Callable[[str], JobRecord | None
         None,
         kept[0].data,
         None,
-        unique=re.sub(_OF_NAME, "", own.id),
+        unique=bare_key(own.id),
         stored_name=head.name,
         list_name=WAIT_LIST,
         position=at_ms,

@@ -26,6 +26,7 @@ from callboard.core.scheduling.replacements import NO_PUSHER, Pusher, Replacemen
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.job_states import states_of
 from callboard.core.storage.push_errors import after_push, may_be_pushed
+from callboard.core.storage.unique_keys import former_key, is_same_job
 from callboard.core.workflows.reused_ids import remove_earlier_jobs
 
 if TYPE_CHECKING:
@@ -101,29 +102,45 @@ def _settle(store: JobStore, digest: str, epoch: Epoch | None, own_id: str = "")
         ids, is_all = [entry.id for entry in requests], len(requests) < _PART
         if not ids or (is_all and own_id and own_id not in ids):
             return
+        former = _latest_of(store, former_key(replacements.request_in(requests[0]).key))
         ids += [
-            *(entry.list_name for entry in latest),
+            *(entry.list_name for entry in (*latest, *former)),
             *(replacements.request_in(one).pusher.job_id for one in requests),
         ]
-        changes = decide(latest, requests, {job.id: job for job in store.records(sorted(set(ids) - {""}))})
+        changes = decide(latest, requests, {job.id: job for job in store.records(sorted(set(ids) - {""}))}, former)
         if not changes or (store.apply_changes(changes, epoch, durable=True).done[0] and is_all):
             return
 
 
-def decide(latest: Sequence[KvEntry], entries: Sequence[KvEntry], jobs: Mapping[str, JobRecord]) -> list[Change]:
+def _latest_of(store: JobStore, key: str | None) -> Sequence[KvEntry]:
+    if not key:
+        return ()
+    return store.read_entries([ByIds(DATA, [_LATEST + replacements.digest_of_key(key)])]).entries[0]
+
+
+def decide(
+    latest: Sequence[KvEntry], entries: Sequence[KvEntry], jobs: Mapping[str, JobRecord], former: Sequence[KvEntry] = ()
+) -> list[Change]:
     """Return the changes that leave a key to its newest job; none while it only waits for a run to end.
 
     Args:
         latest: The key's `latest` entry, if it has one.
         entries: Some of its requests, at least one.
         jobs: The jobs that those name, as far as they exist.
+        former: The `latest` entry of the key's former form. If it names the same kind of job, that is replaced too.
     """
     latest_id, requests = _LATEST + entries[0].list_name, list(map(replacements.request_in, entries))
     unchanged = [Expect(DATA, latest_id, latest[0].version if latest else ABSENT)]
     # A job that is younger than its request has only reused the id.
     ids = {entry.id for entry in entries if entry.id in jobs and jobs[entry.id].pushed_ms <= entry.position}
     ids |= jobs.keys() & {entry.list_name for entry in latest}
-    changes = [Change([Drop(REPLACING, entry.id) for entry in entries], unchanged)]
+    drops = [Drop(REPLACING, entry.id) for entry in entries]
+    for entry in former:
+        if (old := jobs.get(entry.list_name)) and any(is_same_job(old.name, jobs[one].name) for one in ids):
+            ids.add(old.id)
+            drops.append(Drop(DATA, entry.id))
+            unchanged.append(Expect(DATA, entry.id, entry.version))
+    changes = [Change(drops, unchanged)]
     if not ids:
         return changes
     key, (*older, newest) = requests[0].key, sorted(ids, key=lambda job_id: jobs[job_id].ref)
@@ -163,7 +180,7 @@ def decide(latest: Sequence[KvEntry], entries: Sequence[KvEntry], jobs: Mapping[
 
 def live_holder(store: JobStore, key: str) -> str | None:
     """Return the id of the job that a push with this key would cancel, if any."""
-    (latest,) = store.read_entries([ByIds(DATA, [_LATEST + replacements.digest_of_key(key)])]).entries
+    latest = _latest_of(store, key)
     return next(
         (job_id for job_id, state in states_of(store, [one.list_name for one in latest]).items() if state in LIVE), None
     )

@@ -40,6 +40,7 @@ def may_share(job: NewJob, *, exact: bool) -> bool:
     return (
         type(job) is NewJob
         and not job.replaces
+        and job.on_duplicate != "raise"  # a shared write does not say whose id was taken
         and len(job.body) <= SHARED_MAX_BYTES
         and job.name != FLOW_NAME
         and MEMBER not in job.id

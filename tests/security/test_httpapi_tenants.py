@@ -297,10 +297,9 @@ def test_push_whose_id_a_token_took_for_another_job_raises(http, queue):
     job, refund = define().bind("a", "1"), define("refund").bind("a", "1")
     push(http, "a", "1", headers=bearer(), id="refund:1")
     for what in (refund, callboard.chain(refund)):
-        with pytest.raises(Conflict, match="token shop"):
+        with pytest.raises(Conflict, match="its id 'refund:1' belongs to job"):
             queue.push(what, id="refund:1")
     assert queue.push(job, id="refund:1") == "refund:1"
-    assert queue.push(job, id="ours") == queue.push(refund, id="ours")
 
 
 def test_token_with_id_patterns_chooses_only_those(http):

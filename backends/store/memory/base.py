@@ -65,6 +65,7 @@ class MemoryBase:
                 continue
             if job.unique is not None:
                 holder = table.key_holder(job.unique, now_ms) or holders.get(job.unique)
+                holder = holder or table.former_holder(job, now_ms)
                 if holder is not None:
                     ids.append(holder)
                     left_out.add(job.id)

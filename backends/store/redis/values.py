@@ -12,6 +12,7 @@ from callboard.core.storage.assignments import ASSIGNMENT_SPAN
 from callboard.core.storage.batches import join_pieces, options_of, pack_options, shared_of
 from callboard.core.storage.ids import COUNTS, HEAD, MEMBER, split_id
 from callboard.core.storage.placement import has_eta, pushed_expiry_ms, pushed_spot
+from callboard.core.storage.unique_keys import former_key
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -94,6 +95,7 @@ def _group(jobs: list[NewJob]) -> list[object]:
         first.name,
         pack_options(options_of(first)),
         MEMBER in first.id,
+        first.unique is not None and [former_key(job.unique) or "" for job in jobs],
     ]
 
 

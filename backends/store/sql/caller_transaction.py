@@ -24,12 +24,14 @@ class PushSnapshot(NamedTuple):
         ids: The job ids and batch heads that already exist.
         free: Purged ids, which the caller's snapshot may still show.
         holders: The id of the job that holds each unique key.
+        former_holders: By the id of a pushed job, that of the job that holds its key in its former form.
     """
 
     queues: Sequence[tuple[Any, ...]]
     ids: frozenset[str]
     free: frozenset[str]
     holders: Mapping[str, str]
+    former_holders: Mapping[str, str]
 
 
 class LoopConnection(NamedTuple):

@@ -165,7 +165,7 @@ def test_a_job_whose_unique_key_is_taken_is_reported_as_skipped(days, conditions
     days.queue.push(mail.bind("key"), id="a", unique="k")
     days.queue.push(mail.bind("key"), id="b")
     days.work()
-    days.queue.push(refund.bind(), unique="k")
+    days.queue.push(mail.bind("key"), unique="k")
     retried = days.queue.failed.retry_all(**conditions)
     assert (retried, retried.report.skipped) == (1, {"a": KEY_HELD})
 

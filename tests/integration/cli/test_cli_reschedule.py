@@ -10,7 +10,7 @@ from clikit import Place
 from kit import eventually
 
 import callboard
-from callboard import testing
+from callboard import Conflict, Unique, testing
 from callboard.messages import PushJobs
 
 
@@ -39,21 +39,29 @@ def test_command_moves_what_it_can_and_says_why_not_the_rest(place):
     assert "rescheduled" in place.ok("changes")
 
 
-def test_push_with_the_id_of_a_cancelled_job_warns(place):
+def test_push_with_the_id_of_a_cancelled_job_fails(place):
     place.ok("cancel", place.push("send_email", "--arg", "to=x", "--id", "a"))
     done = place.run("push", "send_email", "--arg", "to=x", "--id", "a", "--app", "shop")
-    assert (done.code, done.out) == (0, "a\n")
-    assert "a push made no job, because its id 'a' belongs to a cancelled job" in done.err
+    assert (done.code, done.out) == (1, "")
+    assert "was not pushed: its id 'a' belongs to a cancelled job" in done.err
 
 
 @pytest.mark.slow
-def test_push_message_with_the_id_of_a_cancelled_job_warns(place, caplog):
+def test_push_message_with_the_id_of_a_cancelled_job_raises(place):
     with place.node("--queue", "emails:1") as node:
         node.wait_event("dispatcher.term_begun")
         client = place.client
         client.cancel(client.queue.push(double.bind(1), id="a"))
-        client.dispatcher.ask(PushJobs(double.using(id="a").bind(1)))
-    assert "its id 'a' belongs to a cancelled job" in caplog.text
+        with pytest.raises(Conflict, match="its id 'a' belongs to a cancelled job"):
+            client.dispatcher.ask(PushJobs(double.using(id="a").bind(1)))
+
+
+def test_push_can_share_a_key_and_tell_of_a_duplicate(place):
+    flags = "push", "send_email", "--arg", "to=x", "--app", "shop", "--unique", "k", "--unique-shared"
+    holder = place.client.queue.push(double.bind(1), unique=Unique("k", shared=True))
+    assert place.ok(*flags).strip() == holder
+    done = place.run(*flags, "--on-duplicate", "raise")
+    assert (done.code, f"job {holder} has its unique key 'k'" in done.err) == (1, True)
 
 
 @pytest.mark.parametrize(

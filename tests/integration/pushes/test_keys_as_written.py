@@ -11,6 +11,7 @@ import callboard
 from callboard import testing
 from callboard.core.registry import registry
 from callboard.core.storage.key_spec import as_stored
+from callboard.core.storage.unique_keys import bare_key
 from callboard.pushes.job_template import job_of_spec
 
 KEYS = ("unique", "serial", "limit", "tenant", "tags")
@@ -35,7 +36,7 @@ def option(name, key):
 def key_of(queue, name, job_id):
     (job,) = (one for one in testing.pushed(queue) if one.id == job_id)
     found = {"serial": job.serial, "limit": job.keys, "tenant": job.tenant, "tags": job.tags}
-    key = queue.store.job(job_id).unique if name == "unique" else found[name]
+    key = (bare_key(queue.store.job(job_id).unique or "") or None) if name == "unique" else found[name]
     return (key[0] if isinstance(key, (list, tuple)) else key) if key else None
 
 

@@ -194,7 +194,8 @@ class PostgresqlProducer(DirectDispatchStore):
 
     def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
         """Push in the caller's transaction. A single job takes one statement."""
-        if len(jobs) == 1 and is_standalone(jobs[0]) and (receipt := self._push_single_within(jobs[0], connection)):
+        is_single = len(jobs) == 1 and is_standalone(jobs[0]) and not self._has_former_holder(jobs[0], connection)
+        if is_single and (receipt := self._push_single_within(jobs[0], connection)):
             return receipt
         self._count_outside(jobs)
         return super().push_within(jobs, connection)

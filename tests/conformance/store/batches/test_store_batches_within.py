@@ -162,12 +162,17 @@ def refund() -> None: ...
 def test_push_raises_for_a_taken_id_and_the_transaction_goes_on(rig: Rig, caller: Any):
     queue = Queue(rig.store, "", "q")
     begin(rig, caller)
-    queue.push(offered.bind(), id="taken", headers={"pushed_by": "token shop"})
+    queue.push(offered.bind(), id="taken")
     assert [queue.push(refund.bind(), id="ours", connection=caller) for _ in range(2)] == ["ours"] * 2
-    with pytest.raises(Conflict, match="token shop"):
+    with pytest.raises(Conflict, match=r"belongs to job .*offered"):
         queue.push(refund.bind(), id="taken", connection=caller)
-    with pytest.raises(Conflict, match="token shop"):
+    with pytest.raises(Conflict, match=r"belongs to job .*offered"):
         queue.push_many([refund.bind()] * 2, ids=["ours", "taken"], connection=caller)
+    with pytest.raises(Conflict, match=r"belongs to job .*refund"):  # which is not committed yet
+        queue.push(offered.bind(), id="ours", connection=caller)
+    for job_id, taken in (("ours", refund), ("taken", offered)):
+        with pytest.raises(callboard.Duplicate, match=f"job {job_id} has its id"):
+            queue.push(taken.bind(), id=job_id, connection=caller, on_duplicate="raise")
     caller.commit()
     assert rig.counts().ready == 2
 

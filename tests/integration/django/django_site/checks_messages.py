@@ -238,6 +238,29 @@ class Messages(TransactionTestCase):
         self.assertEqual([self.state(old), self.state(new)], ["cancelled", "delayed"])
         self.assertFalse(self.plain.send(new, "approved"))
 
+    def test_later_pushes_of_a_freed_key_get_the_id_of_its_new_holder(self):
+        def push():
+            return self.queue.later(60, await_approval.bind(), unique="digest")
+
+        old = self.waiting_job(unique="digest")
+        with transaction.atomic():
+            self.queue.cancel(old)
+            second, duplicate = push(), push()
+            self.queue.cancel(second)
+            third, last = push(), push()
+        self.assertEqual((duplicate, last), (second, third))
+        self.assertEqual(list(map(self.state, (old, second, third))), ["cancelled", "cancelled", "delayed"])
+
+    def test_an_id_that_is_no_repeat_is_refused_at_the_call(self):
+        cancelled, waiting = self.waiting_job(id="order:1"), self.waiting_job(id="order:2")
+        self.plain.cancel(cancelled)
+        with transaction.atomic():
+            self.assertEqual(self.queue.push(await_approval.bind(), id=waiting), waiting)
+            self.queue.cancel(waiting)
+            for job_id in (cancelled, waiting):
+                with self.assertRaisesMessage(callboard.Conflict, "belongs to a cancelled job"):
+                    self.queue.push(await_approval.bind(), id=job_id)
+
     def test_an_event_does_not_overtake_a_post(self):
         job_id, had_event = self.waiting_job(), []
         with transaction.atomic():
@@ -308,10 +331,10 @@ class Messages(TransactionTestCase):
                 self.assertRaisesRegex(callboard.UsageError, WAITS, wait, job_id)
 
     def test_a_wait_that_is_over_is_not_refused(self):
-        self.plain.cancel(ended := self.waiting_job())
+        self.plain.cancel(ended := self.waiting_job(id="order:3"))
         job_id = self.waiting_job()
         with transaction.atomic(), mock.patch("callboard.reads.queries.read_value", return_value={"total": 7}):
-            self.queue.push(await_approval.bind(), id=ended)
+            self.assertRaises(callboard.Conflict, self.queue.push, await_approval.bind(), id=ended)
             self.assertRaises(callboard.JobFailed, self.queue.result, ended)
             self.queue.send(job_id, "approved")
             self.assertEqual(self.queue.query(job_id, "total"), 7)

@@ -15,6 +15,7 @@ from callboard.core.cluster.socket_messages import KnownJobs
 from callboard.core.messages import decode_message, encode_message
 from callboard.core.registry import registry
 from callboard.core.storage.key_spec import unpack_key_spec
+from callboard.core.storage.unique_keys import bare_key
 from callboard.pushes.job_template import job_of_spec
 from callboard.testing import FakeClock, drain, memory_queue
 
@@ -71,7 +72,7 @@ def test_each_way_of_pushing_makes_each_job_s_own_keys():
 def test_a_push_by_name_meets_the_key_of_a_push_with_the_code():
     who, queue = uuid.uuid4(), memory_queue()
     first = queue.push(report.bind(who, date(2026, 7, 1)))
-    assert queue.store.pushed[0].unique == f"report:{who}:2026-07-01:eu"
+    assert bare_key(queue.store.pushed[0].unique) == f"report:{who}:2026-07-01:eu"
     named = job_of_spec(told("keys.report"), {}, {}, {"who": str(who), "day": "2026-07-01"})
     assert queue.store.push([named]).ids == (first,)
     assert queue.push(report.bind(who, date(2026, 7, 1), Zone.EU)) == first
@@ -81,11 +82,11 @@ def test_a_push_by_name_meets_the_key_of_a_push_with_the_code():
 def test_key_given_at_push_is_literal():
     queue = memory_queue()
     job = queue.prepare(sync.bind("a"), {"limit": "account:{id}", "unique": '{"a": 1}'})
-    assert (keys(job), job.unique) == ((("account:{id}",), "a"), '{"a": 1}')
+    assert (keys(job), bare_key(job.unique)) == ((("account:{id}",), "a"), '{"a": 1}')
 
 
 def test_two_braces_are_one_and_arguments_are_no_patterns():
-    assert memory_queue().prepare(loose.bind(), {}).unique == "{7}"
+    assert bare_key(memory_queue().prepare(loose.bind(), {}).unique) == "{7}"
     assert keys(memory_queue().prepare(loose.bind("{what}"), {}))[0] == ("of:{what}",)
 
 
@@ -118,7 +119,7 @@ def test_a_key_is_checked_when_the_job_is_defined(option, key, says):
 @pytest.mark.parametrize("key", ['{"a": 1}', '{"a": {"b": 1}}', "a{"])
 def test_a_key_that_has_no_placeholder_stays_as_it_is(key):
     job = callboard.job(name=f"keys.literal-{key.encode().hex()}", unique=key)(lambda customer: customer)
-    assert memory_queue().prepare(job.bind(7), {}).unique == key
+    assert bare_key(memory_queue().prepare(job.bind(7), {}).unique) == key
 
 
 def test_argument_that_makes_no_key_is_refused_before_any_write():

@@ -18,6 +18,7 @@ from callboard.core.errors import UsageError as Usage
 from callboard.core.job import Job, current_job
 from callboard.core.records import Backoff, Token, UniqueUntil
 from callboard.core.registry import Registry, registry
+from callboard.core.storage.unique_keys import bare_key
 from callboard.decorators.jobs import job
 from callboard.pushes.job_template import job_of_spec
 from callboard.testing import as_default, drain, memory_queue
@@ -310,12 +311,12 @@ def test_pushed_job_has_every_option_of_push_and_class():
     spec = every.definition.spec()
     for new in (memory_queue().prepare(every.bind(), {}), job_of_spec(spec, {}, {})):
         assert (new.at_most_once, new.max_attempts, new.expires_s, new.result_ttl_s) == (True, 1, 60.0, 0.0)
-        assert (new.unique, new.unique_until, new.unique_period_s) == ("u", UniqueUntil.PERIOD, 5.0)
+        assert (bare_key(new.unique), new.unique_until, new.unique_period_s) == ("u", UniqueUntil.PERIOD, 5.0)
         assert read_body(new.body).options["tags"] == ("t",)
     given = {"at_most_once": False, "result_ttl": 5, "tags": ["mine"], "unique": Unique("v", until="started")}
     new = memory_queue().prepare(every.bind(), given)
     assert (new.at_most_once, new.max_attempts, new.result_ttl_s) == (False, None, 5.0)
-    assert (new.unique, new.unique_until, new.unique_period_s) == ("v", UniqueUntil.STARTED, None)
+    assert (bare_key(new.unique), new.unique_until, new.unique_period_s) == ("v", UniqueUntil.STARTED, None)
     assert read_body(new.body).options["tags"] == ("mine",)
 
 

@@ -174,5 +174,5 @@ def test_a_cron_entry_has_no_single_instant_and_no_single_id(option):
 def test_type_checkers_know_each_option_as_a_keyword_of_the_constructor():
     source = inspect.getsource(option_keywords)
     assert dict(re.findall(r'_option_(\w+): (.+) = _keyword\(\s*alias="\1"', source)) == {
-        name: kind.__forward_arg__ for name, kind in PushOptions.__annotations__.items()
+        name: kind.__forward_arg__.replace("'", '"') for name, kind in PushOptions.__annotations__.items()
     }

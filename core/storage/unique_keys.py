@@ -1,0 +1,49 @@
+"""Unique keys as they are stored. A key belongs to its job's name, so it is stored with a digest of that.
+
+A bare key has no such suffix: it is shared, or a release before 2.0 has stored it. Its holder stands in only for pushes
+of its own job, and for those that give the bare key too.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from hashlib import sha256
+from typing import Final
+
+_SUFFIX: Final = re.compile(r" ~job [0-9a-f]{24}\Z")
+
+
+def own_key(key: str, job_name: str) -> str:
+    """Return the key as it is stored for a job. All versions of the job share it."""
+    return key + suffix_of(_without_version(job_name))
+
+
+@lru_cache(maxsize=4_096)
+def suffix_of(owner: str) -> str:
+    """Return the text that marks a key as this owner's."""
+    return f" ~job {sha256(owner.encode()).hexdigest()[:24]}"
+
+
+def bare_key(stored: str) -> str:
+    """Return a stored key as its push gave it."""
+    return _SUFFIX.sub("", stored)
+
+
+def former_key(stored: str | None) -> str | None:
+    """Return the other key under which the same job may be stored, if there is one."""
+    return None if stored is None or (bare := bare_key(stored)) == stored else bare
+
+
+def is_same_job(name: str, other: str) -> bool:
+    """Return whether two stored names are those of one job, in any version."""
+    return _without_version(name) == _without_version(other)
+
+
+def stands_in(holder_name: str | None, job_name: str) -> bool:
+    """Return whether the holder of a job's former key makes it a duplicate. A pruned holder has no name, and does."""
+    return holder_name is None or is_same_job(holder_name, job_name)
+
+
+def _without_version(name: str) -> str:
+    return name.partition("@")[0]
