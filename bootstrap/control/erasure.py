@@ -12,6 +12,7 @@ from callboard.core.definitions.argument_keys import stored_tag
 from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
 from callboard.core.errors import InvalidArgument, QueueError
+from callboard.core.job import job_here
 from callboard.core.kv.values import ID_MAX
 from callboard.core.monitoring.changes import ERASE, Changed, record
 from callboard.core.text.printable import printable, quoted
@@ -46,12 +47,14 @@ def customer_of(tenant: object, tag: object, serial: object, jobs: Sequence[str]
 
 def erase(store: JobStore, customer: Customer, by: str, timeout_s: float, *, dry_run: bool) -> EraseReport:
     """Erase a customer, and record who did. Neither the record nor the log names the customer."""
+    caller = job_here()
+    erasure = Erasure(store, customer, None if caller is None else caller.job_id)
     if dry_run:
-        return Erasure(store, customer).preview()
-    report = Erasure(store, customer).run(time.sleep, timeout_s)
+        return erasure.preview()
+    report = erasure.run(time.sleep, timeout_s)
     jobs, by = sum(report.jobs.values()), printable(by)[:BY_MAX]
     _LOG.info("admin command: %s erased a customer's data, with %d job(s)", by, jobs)
-    if report.pending or report.shared_keys or report.shared_jobs or report.similar:
+    if report.pending or report.shared_keys or report.shared_jobs or report.similar or report.calling_job:
         _LOG.warning("the erasure has left data that is shared, still in use or under a similar name: see its report")
     try:
         if jobs or report.states or report.keys or report.schedules:

@@ -99,6 +99,10 @@ class KeyUsers(NamedTuple):
             self.customer.is_named_in(key) and _covers(key, self.own) and not _covers(key, self.others)
         )
 
+    def may_own_key(self, key: str) -> bool:
+        """Return True if a key or prefix has the customer's name, or of all stored jobs only its own have the key."""
+        return self.customer.may_be_named_in(key) or (key in self.own and key not in self.others)
+
     def owns_state(self, key: str, owners: Owners | None) -> bool:
         """Return True if only the customer's jobs have saved a state, as far as that was recorded."""
         if owners is None or self._is_given(key):

@@ -63,7 +63,10 @@ class KeySearch:
         candidates = {*names, *users.own, *map(Names(()).of, users.own)} - self.shared
         self.keys = set(filter(users.owns_key, candidates)) | self.states
         self.stored = (self.keys & names) - self.states
-        self.shared |= set(filter(users.customer.may_be_named_in, names - self.keys))
+        self.shared |= set(filter(users.may_own_key, names - self.keys))
+        self.shared |= {
+            key for key, stop in stopped(store).items() if users.customer.may_be_named_in(stop.reason)
+        } - self.keys
         self._inboxes: dict[str, bool] = {}  # by inbox id: whether its reader is erased too
         for inbox_id, head in inbox.key_inboxes(store):
             key = spec_of(head.key_spec).serial

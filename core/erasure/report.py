@@ -20,6 +20,8 @@ class EraseReport:
             that may have a `similar` tag instead. Pass those that are to go as `jobs`.
         pending: The reasons why the erasure is not complete, each with its remedy. Empty if it is.
         similar: The names that differ from the given one only in case or spaces. Their jobs stay.
+        calling_job: The id of the job that called `erase`, if it is the customer's. It goes on, and stays with its
+            arguments and result until its retention ends or another erasure removes it.
     """
 
     jobs: dict[str, int] = field(default_factory=dict[str, int])
@@ -31,3 +33,4 @@ class EraseReport:
     shared_jobs: tuple[str, ...] = ()
     pending: tuple[str, ...] = ()
     similar: tuple[str, ...] = ()
+    calling_job: str | None = None

@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.core import tags
+from callboard.core.durable.children import parent_of
 from callboard.core.durable.primitives import drop_sagas
 from callboard.core.erasure.entries import PAGE, rewrite_entries
 from callboard.core.erasure.keys import KeySearch
@@ -23,7 +24,7 @@ from callboard.core.records import JobState
 from callboard.core.results.large_results import files_of
 from callboard.core.scheduling import debounce
 from callboard.core.scheduling.stored_cron import remove_schedule
-from callboard.core.storage.ids import flow_of
+from callboard.core.storage.ids import flow_of, is_member
 from callboard.core.storage.job_states import in_parts, states_of
 from callboard.core.storage.unique_keys import bare_key
 
@@ -42,18 +43,43 @@ _LEADER_POLLS: Final = 30
 class Erasure:
     """One erasure of a customer."""
 
-    def __init__(self, store: JobStore, customer: Customer) -> None:
-        """Search the store, and change nothing. Store errors propagate, here and below."""
-        self._store, self._customer = store, customer
+    def __init__(self, store: JobStore, customer: Customer, caller: str | None = None) -> None:
+        """Search the store, and change nothing. Store errors propagate, here and below.
+
+        Args:
+            store: The store.
+            customer: Whom to erase.
+            caller: The id of the job in which the erasure runs. That job stays.
+
+        Raises:
+            UsageError: The erasure would stop its caller by way of a workflow or a parent.
+        """
+        self._store, self._customer, self._caller = store, customer, caller
         self._jobs: dict[str, JobState] = {}
         self._states, self._keys, self._schedules, self._files = set[str](), set[str](), set[str](), set[str]()
         self._shared_keys, self._shared_jobs = set[str](), set[str]()
         self._polls = 0
         self._found, self._found_keys = self._search()
+        if caller is not None and self._would_stop(caller):
+            raise UsageError(
+                f"nothing was erased: job {caller}, which calls erase, is part of a workflow or parent job that the "
+                "erasure would stop, and the erasure with it; push a separate job that calls erase"
+            )
+
+    def _would_stop(self, caller: str) -> bool:
+        """Return True if the caller depends on jobs that go. Only one that stands alone can be spared."""
+        if is_member(caller) and self._found.spared:
+            return True
+        job_id = caller
+        while flow_of(job_id) not in self._found.jobs and job_id not in self._found.jobs:
+            if (link := parent_of(self._store, job_id)) is None:
+                return False
+            job_id = link.parent
+        return True
 
     def _search(self) -> tuple[JobSearch, KeySearch]:
         """Search, and add the result to the report."""
-        found = JobSearch(self._store, self._customer)
+        found = JobSearch(self._store, self._customer, self._caller).run()
         keys = KeySearch(self._store, found)
         self._jobs = found.jobs | self._jobs
         self._states |= keys.states
@@ -93,13 +119,15 @@ class Erasure:
                 *wake_parents(self._store, self._found),
             }
             kept = self._with_ancestors(busy | self._found.needed)
-            self._delete([job_id for job_id in reversed(self._found.jobs) if job_id not in kept], is_all=not kept)
+            to_delete = [job_id for job_id in reversed(self._found.jobs) if job_id not in kept]
+            self._delete(to_delete, is_all=not (kept or self._found.spared))
             self._found, self._found_keys = self._search()
-            if not (busy and self._polls) and self._found.jobs.keys() <= kept:
+            if not (busy and self._polls) and self._found.left_after_deletion() <= kept:
                 break
+        left = self._found.left_after_deletion()
         pending = _reason(busy, "not stopped yet: {}; see `callboard status`, and repeat the command")
-        pending += _reason(self._found.jobs.keys() - kept, "pushed meanwhile: {}; stop what pushes, and repeat it")
-        return self._report(self._found.jobs, pending)
+        pending += _reason(left - kept, "pushed meanwhile: {}; stop what pushes, and repeat it")
+        return self._report(left, pending)
 
     def _live(self, job_ids: Sequence[str]) -> list[str]:
         return [job_id for job_id, state in states_of(self._store, job_ids).items() if state in LIVE]
@@ -178,7 +206,7 @@ class Erasure:
                 f"{self._found.unreadable:,} job(s) are encrypted, and may hide more: repeat the command "
                 "with their payload key in CALLBOARD_PAYLOAD_KEY"
             )
-        if (similar := sorted(self._found.users.similar)) and not (self._jobs or self._states):
+        if (similar := sorted(self._found.users.similar)) and not (self._jobs or self._states or self._found.spared):
             pending.append(
                 f"no job has exactly {self._customer.name!r}, but some have {similar[0]!r}: if that is the "
                 "same customer, erase it by that name"
@@ -195,9 +223,10 @@ class Erasure:
             _sorted(self._schedules),
             len(self._files),
             _sorted(self._shared_keys),
-            _sorted(self._shared_jobs - self._jobs.keys()),
+            _sorted(self._shared_jobs - {*self._jobs, self._caller}),
             tuple(pending),
             tuple(similar),
+            self._found.spared,
         )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Self
 
 from callboard.core import tags
 from callboard.core.body import read_body
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from callboard.core.erasure.customer import Customer
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord, NewJob, Tombstone
+    from callboard.core.records import JobRecord, NewJob, ScheduleRow, Tombstone
 
 
 class _Job(NamedTuple):
@@ -43,11 +43,15 @@ class _Job(NamedTuple):
 
 
 class JobSearch:
-    """One search, and its result.
+    """One search, whose attributes have the result after `run`.
 
     Attributes:
         jobs: The states of the customer's jobs, each after the job that led to it. FORGOTTEN if only traces are left.
         found_by: The job that led to each one that is not itself marked as the customer's.
+        spared: The caller, if it is the customer's. It is not among `jobs`, and counts as another's.
+        users: The keys of the customer's jobs and of all others.
+        schedules: The customer's cron entries.
+        until_ms: The store's time after all jobs were read.
         debounced: Those of `jobs` that have no row yet.
         tombstones: Those of `jobs`, and those with a unique key that may be the customer's.
         shared: Others' workflows and parents that have a job of the customer, and jobs whose tag is in doubt.
@@ -55,69 +59,107 @@ class JobSearch:
         unreadable: The number of jobs that this process can't decrypt.
     """
 
-    def __init__(self, store: JobStore, customer: Customer) -> None:
-        """Search the store. Store errors propagate."""
-        self._store, self._customer = store, customer
+    def __init__(self, store: JobStore, customer: Customer, caller: str | None = None) -> None:
+        """Begin empty. `caller` is the id of the job in which the erasure runs."""
+        self._store, self._customer, self._caller = store, customer, caller
         self._workflows: dict[str, dict[str, _Job]] = defaultdict(dict)  # with their members, whoever's they are
         self._hooks: dict[str, dict[str, _Job]] = defaultdict(dict)  # by the job whose approval they announce
+        self._ambiguous: set[str] = set()  # jobs that the index has under the tag, or under it in another case
         self.jobs: dict[str, JobState] = {}
         self.found_by: dict[str, str] = {}
         self.users = KeyUsers(customer, set(), set(), set())
-        self._ambiguous: set[str] = set()
-        self.unreadable = 0
-        self.schedules = [row for row in read_schedules(store) if any(map(self._is_own, (row.job, *row.steps)))]
-        self.debounced = self._scan()
-        self.until_ms = store.store_now_ms()
+        self.schedules: list[ScheduleRow] = []
+        self.tombstones: list[Tombstone] = []
+        self.debounced, self.shared, self.needed = set[str](), set[str](), set[str]()
+        self.spared: str | None = None
+        self.until_ms = self.unreadable = 0
+
+    def run(self) -> Self:
+        """Search the store, once. Store errors propagate."""
+        # First, what is itself marked as the customer's.
+        self._scan_schedules()
+        self._scan_jobs()
+        self.until_ms = self._store.store_now_ms()
+        # Then what belongs to those jobs. Only after that can a workflow turn out to have no others.
         self._follow(self._set_aside_mixed())
         self._follow(self._claim_workflows())
-        self.users.others.update(
-            key
-            for jobs in self._workflows.values()
-            for job_id, job in jobs.items()
-            if job_id not in self.jobs
-            for key in keys_in(job.key_spec)
-        )
-        self.tombstones = list(filter(self._may_be_own, store.tombstones()))
+        self._note_keys_of_other_members()
+        # The caller has led to its children and keys like any job. To cancel it would end the erasure.
+        if self._caller in self.jobs:
+            self.spared = self._caller
+            del self.jobs[self._caller]
+        # The rest follows from the final set of jobs.
+        self.tombstones = list(filter(self._may_be_own, self._store.tombstones()))
         self.shared = self._shared()
         self.needed = self._needed()
+        return self
 
-    def _is_own(self, job: JobRecord | NewJob) -> bool:
-        self.unreadable += job.body.startswith(SEALED)
+    def left_after_deletion(self) -> set[str]:
+        """Return the jobs found, without the erased children that the spared job's history still names."""
+        return {
+            job_id
+            for job_id, state in self.jobs.items()
+            if not (state is JobState.FORGOTTEN and self.spared and self.found_by.get(job_id) == self.spared)
+        }
+
+    def _spellings_in(self, job: JobRecord | NewJob) -> set[str]:
+        """Return the forms in which a job has the customer's name. Only the exact one makes it the customer's."""
         customer = self._customer
         if job.id in customer.jobs or customer.has_key_spec(job.key_spec):
-            return True
+            return {customer.name}
         try:
-            spellings = customer.spellings_in(job)
+            return customer.spellings_in(job)
         except CodecError:  # encrypted, which is reported, or damaged, and so without tags
-            return False
-        self.users.similar.update(spellings - {customer.name})
-        return customer.name in spellings
+            return set()
+
+    def _note_doubts(self, job: JobRecord | NewJob, spellings: set[str]) -> None:
+        """Record for the report that a job is encrypted, or has the name in another spelling."""
+        self.unreadable += job.body.startswith(SEALED)
+        self.users.similar.update(spellings - {self._customer.name})
+
+    def _scan_schedules(self) -> None:
+        """Find the cron entries of which a job is the customer's."""
+        for row in read_schedules(self._store):
+            for job in (row.job, *row.steps):
+                self._note_doubts(job, spellings := self._spellings_in(job))
+                if self._customer.name in spellings:
+                    self.schedules.append(row)
+                    break
+
+    def _note_keys_of_other_members(self) -> None:
+        """Record the keys of the workflows' members that have not turned out to be the customer's."""
+        for members in self._workflows.values():
+            for job_id, job in members.items():
+                if job_id not in self.jobs:
+                    self.users.others.update(keys_in(job.key_spec))
 
     def _may_be_own(self, one: Tombstone) -> bool:
         key = bare_key(one.unique_key)
         return one.id in self.jobs or bool(key and (key in self._customer.keys or self._customer.is_named_in(key)))
 
-    def _scan(self) -> set[str]:
-        """Find the jobs that are marked as the customer's, and return those that are debounced."""
+    def _scan_jobs(self) -> None:
+        """Find the jobs that are marked as the customer's, also pruned ones of which traces may be left."""
         store, customer = self._store, self._customer
         indexed, of_workflows = tags.all_ids(store, customer.tag) if customer.tag else (set[str](), set[str]())
         if customer.tag:  # a Celery task's first job has its own id as a tag, which is not in the index
             indexed |= entries_by_id(store, CELERY_RESULT, [customer.tag]).keys()
-        unseen, debounced = indexed | customer.jobs, set[str]()
+        unseen = indexed | customer.jobs
         trimmed: list[JobRecord] = []  # their arguments and tags were pruned
         for job in _all_jobs(store):
-            if (is_own := self._is_own(job)) or job.body or job.id not in indexed:
+            self._note_doubts(job, spellings := self._spellings_in(job))
+            is_own = customer.name in spellings
+            if is_own or job.body or job.id not in indexed:
                 self._visit(job.id, _Job(job.state, job.key_spec), is_own=is_own, is_workflow=job.name == FLOW_NAME)
             else:
                 trimmed.append(job)
             unseen.discard(job.id)
             if job.name.startswith(HOOK_PREFIX) and not customer.excludes(job.key_spec):
-                with suppress(CodecError):  # as in `_is_own`
+                with suppress(CodecError):  # as in `_spellings_in`
                     self._hooks[str(read_body(job.body).arguments.get("job_id"))][job.id] = _Job(
                         job.state, job.key_spec
                     )
             if is_own and job.list_name == debounce.WAIT_LIST:
-                debounced.add(job.id)
+                self.debounced.add(job.id)
         gone = {job_id: _Job() for job_id in sorted(unseen)}
         gone |= {flow: _Job() for flow in map(flow_of, of_workflows) if flow not in self._workflows[flow]}
         if self.users.similar:  # the index ignores case, so it can't tell whose these are
@@ -131,7 +173,6 @@ class JobSearch:
                 is_workflow=job.name == FLOW_NAME,
             )
         self._visit_removed(gone)
-        return debounced
 
     def _visit_removed(self, gone: dict[str, _Job]) -> None:
         """Add these pruned jobs of the customer, and those that their tombstones mark."""

@@ -181,7 +181,8 @@ def test_limit_stays_unless_it_names_the_customer_who_alone_uses_it(engine):
     engine.queue.push(echo.bind(""), tenant="7", limit=["stripe", "user:7", "user:77", "product:7"])
     engine.queue.push(echo.bind(""), tenant="77", limit="product:7")
     report = erase(engine, Customer(tenant="7"))
-    assert (report.jobs, report.keys, report.shared_keys) == ({"waiting": 1}, ("user:7",), ("product:7", "shop:7"))
+    assert (report.jobs, report.keys) == ({"waiting": 1}, ("user:7",))
+    assert report.shared_keys == ("product:7", "shop:7", "stripe", "user:77")
     erase(engine, Customer(tenant="7", keys=frozenset({"shop:7"})))
     assert [row.key for row in read_key_limits(engine.rig.store)] == ["product:7", "stripe", "user:77"]
 

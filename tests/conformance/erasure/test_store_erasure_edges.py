@@ -339,7 +339,7 @@ def test_tag_goes_though_anothers_job_has_reused_the_id(engine, rig):
 def test_events_of_an_open_wake_request_go_even_without_their_job(engine, rig):
     for name in ("acme", "bolt"):
         engine.queue.send(engine.queue.push(ask.bind(name), id=name, tenant=name), "early", 1)
-    traces.Traces(rig.store, search.JobSearch(rig.store, ACME), ["acme"]).erase()
+    traces.Traces(rig.store, search.JobSearch(rig.store, ACME).run(), ["acme"]).erase()
     assert [one.list_name for one in entries(rig.store)["event"]] == ["bolt"]
 
 
