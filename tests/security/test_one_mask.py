@@ -76,7 +76,7 @@ def stored(tmp_path_factory):
             "flow": queue.push(callboard.Workflow("pay").add("one", returns.bind()).add("many", [returns.bind()] * 2)),
         }
         queue.send(found["durable"], "go", data())
-        with callboard.Worker(queue):
+        with callboard.Worker(queue, callboard.WorkerConfig(concurrency=1, app=[__name__])):
             queue.results([found["fails"], found["durable"], found["flow"]], 30, return_exceptions=True)
             eventually(queue.approvals, 30, "the question")
         assert queue.job(found["fails"]).arguments["given"] == data() == queue.result(found["durable"], 0)
