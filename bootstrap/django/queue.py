@@ -103,7 +103,7 @@ class DjangoQueue(CheckedWaits):
 
     async def _beside(self, connection: object, push: Callable[[object], T]) -> T:
         """Within a transaction, write on the thread that runs this task's Django calls."""
-        if connection is None and target_of(self) is self and await on_djangos_thread(open_connections):
+        if connection is None and target_of(self) is self and len(await on_djangos_thread(open_connections)) > 0:
             return await on_djangos_thread(push, None)
         return await super()._beside(connection, push)
 

@@ -6,7 +6,7 @@ import re
 from dataclasses import fields, is_dataclass
 from decimal import Decimal
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast, get_args
 
 import msgspec
 
@@ -84,14 +84,17 @@ def _pairs(given: Any, value: Any) -> Iterator[tuple[Any, Any]]:
     yield from ((at, items[at] if at < len(items) else None) for at in range(len(given)))
 
 
-def count_ignored(given: Any, value: Any, path: str = "", *, is_spared: bool = False) -> int:
+def count_ignored(given: Any, value: Any, path: str = "", *, is_spared: bool = False, model: Any = None) -> int:
     """Return the number of members that pydantic has ignored, in models that are meant to.
+
+    `model` is the class of the nearest model around the value.
 
     Raises:
         Misfit: A model has dropped a member by default, or one that misspells a field.
     """
     if not isinstance(given, (list, dict)):
         return 0
+    model = value.__class__ if is_model(value) else model
     value, count = _root(value), 0
     members: Any = given
     kind: Any = value.__class__
@@ -99,7 +102,8 @@ def count_ignored(given: Any, value: Any, path: str = "", *, is_spared: bool = F
     is_spared = is_spared or (attributes is not None and _reads_others(kind))
     if attributes is not None and not members.keys() <= attributes.keys():
         omitted = _omitted(value, attributes, members)
-        kept = {*(getattr(value, "model_extra", None) or ()), *getattr(kind, "model_computed_fields", ())}
+        computed: Mapping[str, Any] = getattr(kind, "model_computed_fields", {})  # a model's dump has them
+        kept = {*(getattr(value, "model_extra", None) or ()), *computed, *(one.alias for one in computed.values())}
         for name in members:
             if name in attributes or name in kept:
                 continue
@@ -109,12 +113,28 @@ def count_ignored(given: Any, value: Any, path: str = "", *, is_spared: bool = F
                 remedy = f'to drop others, give {kind.__name__} extra="ignore"'
                 raise Misfit(f"{_UNKNOWN}; it takes {', '.join(attributes) or 'none'}; {remedy}", f"{path}.{name}")
             count += 1
+    if kind is dict and isinstance(given, dict) and not is_spared and _has_typed_dict(model):
+        _check_kept(members, value, path)
     for key, part in _pairs(members, value):
         if part is not None and isinstance(members[key], (list, dict)):
             place = f"{path}.{key}" if isinstance(given, dict) else f"{path}[{key}]"
             ignores = is_spared or (_config(kind).get("extra") == "ignore" and not is_model(part))
-            count += count_ignored(members[key], part, place, is_spared=ignores)
+            count += count_ignored(members[key], part, place, is_spared=ignores, model=model)
     return count
+
+
+def _check_kept(given: dict[Any, Any], made: dict[Any, Any], path: str) -> None:
+    if given.keys() > made.keys():
+        raise Misfit(_UNKNOWN, f"{path}.{min(map(str, given.keys() - made.keys()))}")
+
+
+@lru_cache(maxsize=1_024)
+def _has_typed_dict(model: Any) -> bool:
+    """Return True if a model's field has a `TypedDict`, whose unknown keys pydantic drops too."""
+    found = [field.annotation for field in getattr(model, "model_fields", {}).values()]
+    for annotation in found:
+        found += get_args(annotation)
+    return any(hasattr(one, "__required_keys__") for one in found)
 
 
 def _config(kind: Any) -> Mapping[str, Any]:

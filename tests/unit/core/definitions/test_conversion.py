@@ -14,6 +14,7 @@ from uuid import UUID, uuid4
 
 import pydantic
 import pytest
+import typing_extensions
 from durablekit import as_job, open_lab
 
 import callboard
@@ -99,6 +100,14 @@ class Renamed(Address):
         return {"city": given.get("town")} | given
 
 
+class Line(typing_extensions.TypedDict):
+    count: int
+
+
+class Cart(pydantic.BaseModel):
+    lines: list[Line]
+
+
 class Bill(pydantic.BaseModel):
     price: Decimal = pydantic.Field(alias="Price")
     more: dict[int, set[Decimal]] = {}
@@ -140,6 +149,7 @@ MISMATCHED = [
     (Sequence[Decimal], ("1",), [Decimal(1)]),
     (set[int], [1], {1}),
     (Lenient, {"city": "Ulm", "other": 1}, Lenient(city="Ulm")),
+    (Cart, {"lines": [{"count": 1}]}, Cart(lines=[{"count": 1}])),
     (Renamed, {"town": "Ulm"}, Renamed(city="Ulm")),
     (Literal[Colour.RED], "r", Colour.RED),
     (Box[Order], {"content": {"price": "1"}}, Box(Order(Decimal(1)))),
@@ -202,6 +212,7 @@ REFUSED = [
     (Decimal, float("nan"), "given must be Decimal"),
     (Order, {"price": "NaN"}, r"given\.price must be Decimal"),
     (Row, {"price": "1", "noet": "s3cret"}, r"given\.noet is unknown"),
+    (Cart, {"lines": [{"count": 1, "gift": "s3cret"}]}, r"given\.lines\[0\]\.gift is unknown"),
     (Row, {}, r"given\.price is missing"),
     (list[Row], [{"price": "1"}] * 20 + [{}], r"given\[20\]\.price is missing"),
     (Box[Order], {"content": {"price": "1", "tax": 1}}, r"given\.content\.tax is unknown"),
@@ -367,11 +378,11 @@ def test_a_number_in_json_keeps_its_digits_as_a_decimal(annotation, text, typed)
 
 def test_a_models_dump_may_have_computed_fields(lab):
     class Titled(Address):
-        @pydantic.computed_field
+        @pydantic.computed_field(alias="Title")
         def title(self) -> str:
             return self.city
 
-    assert arrived(lab, Titled, Titled(city="Ulm").model_dump()) == repr(Titled(city="Ulm"))
+    assert arrived(lab, Titled, Titled(city="Ulm").model_dump(by_alias=True)) == repr(Titled(city="Ulm"))
 
 
 def supplying(work, *supplied):
