@@ -188,6 +188,7 @@ class Bulk:
         step: The step to start again from. Defaults to the filter's.
         label: Tells this action from an earlier one with the same step.
         when: The new time of a reschedule, as `Queue.later` takes it.
+        spares_compensations: A cancel skips them, or its repetition would stop what the first one began.
     """
 
     store: JobStore
@@ -197,6 +198,7 @@ class Bulk:
     label: str = ""
     by: str = ""
     when: float | timedelta | datetime = 0.0
+    spares_compensations: bool = True
 
     def run(
         self,
@@ -305,7 +307,7 @@ class Bulk:
         return ""
 
     def _cancel(self, job: JobRecord, report: BulkReport, *, dry_run: bool) -> str:
-        if job.state in LIVE and is_compensation(job.id, job.name):  # a repetition would stop what the first began
+        if self.spares_compensations and job.state in LIVE and is_compensation(job.id, job.name):
             return "compensations (cancel them by id)"
         is_open = job.state in LIVE or (job.state is JobState.FAILED and refused_among(self.store, [job.id]))
         if not is_open or (not dry_run and self.cancel(job.id) is CancelResult.TOO_LATE):

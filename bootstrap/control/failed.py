@@ -164,8 +164,8 @@ class FailedList:
     ) -> BulkCount:
         """Retry all failed jobs, or those that meet the conditions.
 
-        It skips a job whose compensations have begun, that was replaced or forked, or whose unique key another job
-        holds. A dry run can't foresee the last.
+        It skips a job whose compensations have begun, that was replaced, forked or edited, or whose unique key
+        another job holds. A dry run can't foresee the last.
 
         Args:
             dry_run: Change nothing, and report what would happen.

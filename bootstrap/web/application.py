@@ -58,7 +58,7 @@ from callboard.web.access import (
 )
 from callboard.web.axis import marks_of_minutes
 from callboard.web.bulk import Tasks
-from callboard.web.commands import is_sure, order_of
+from callboard.web.commands import COMMANDS, Ask, order_of, submit
 from callboard.web.export import KINDS, export
 from callboard.web.jobs import ElsewhereError
 from callboard.web.page_context import Links, PageContext, Times
@@ -114,6 +114,8 @@ TABS: Final = (
 )
 """The paths under each tab. The tab has the label of the first, and opens it."""
 FORM_MAX_BYTES: Final = 64 << 10
+COMMAND_MAX_BYTES: Final = 8 << 20
+"""The size of an operator's form, which may have the ids of all jobs that a search has found."""
 _CACHED_S: Final = 3_600
 _NO_HOST: Final = (
     "no such host is served here: {!r}. If it is the dashboard's name, add it to its hosts (--host). If "
@@ -254,7 +256,7 @@ class Site:
         self._hosts: frozenset[str] = frozenset()
         self._reads = Reads()
         self._kept = Kept()
-        self._tasks = Tasks(lambda message, by: client.order(message, by=by), self._reads.renew)
+        self._tasks = Tasks(self._reads.renew)
         self._templates = Environment(
             loader=PackageLoader("callboard.web"),
             autoescape=True,
@@ -385,6 +387,7 @@ class Site:
         title, template, page = PAGES[path]
         tab = {"job": "jobs", "entity": "jobs", "node": "nodes", "workflow": "workflows"}.get(path, path)
         frame = {"title": title, "tab": tab, "has_subtabs": bool(title), "snapshot": context.now}
+        frame["outcomes"] = self._tasks.outcomes(path, context.query)
         return self._render(template, context, **{**frame, **page(context)})
 
     def _render(self, template: str, context: PageContext, **more: Any) -> bytes:
@@ -399,6 +402,8 @@ class Site:
             "version": self._files.version,
             "every": FRESH_S,
             "snapshot": None,
+            "outcomes": (),
+            "may_ask": _may_ask,
             "Role": Role,
             "tabs": TABS,
             "labels": {path: page[0] for path, page in PAGES.items()},
@@ -452,7 +457,7 @@ class Site:
         """Run an admin command if the request is same-origin and the user is authorised."""
         self._check_origin(request, "admin commands are accepted only")
         person = await self._authenticate(request)
-        fields = await _form(request)
+        fields = await _form(request, COMMAND_MAX_BYTES if person and person.role >= Role.OPERATE else FORM_MAX_BYTES)
         if person is None:
             page, _, query = _back(Links(""), fields).lstrip("/").partition("?")
             return self._unauthenticated(request, {**asked_for(page, dict(parse_qsl(query))), "late": "yes"})
@@ -465,20 +470,24 @@ class Site:
                 return PlainTextResponse(
                     f"{context.person.name} may not do this: it needs the role {command.role.name.lower()}", 403
                 )
-            ask = command.ask(fields)
-            if not is_sure(ask, fields):
-                back = command.back(context.to, fields)
-                return _uncached(self._render("ask.html", context, title=ask.label, ask=ask, back=back))
-            command.execute(context, fields)
+            answer = submit(context, command, fields)
         except QueueError as error:
+            self._reads.renew()  # the page may have been out of date
             return self._failed(context, error)
-        self._reads.renew()
-        return RedirectResponse(command.back(context.to, fields), 303)
+        if isinstance(answer, Ask):
+            back = command.back(context.to, fields)
+            return _uncached(self._render("ask.html", context, title=answer.label, ask=answer, back=back))
+        return RedirectResponse(answer, 303)
 
 
 def _may_run(context: PageContext, command: str) -> bool:
     """Return True if the user may run the command. Every button checks this, so none offers what would be denied."""
     return context.may(order_of({"order": command}).role)
+
+
+def _may_ask(button: Ask) -> bool:
+    """Return True if a question may follow the button."""
+    return bool(button.question) or COMMANDS[button.order].preview is not None
 
 
 def _uncached(html: bytes, status: int = 200) -> Response:
@@ -509,12 +518,12 @@ def _refused(_: Request, why: Exception) -> Response:
     return PlainTextResponse(str(why), status)
 
 
-async def _form(request: Request) -> dict[str, str]:
+async def _form(request: Request, max_bytes: int = FORM_MAX_BYTES) -> dict[str, str]:
     """Parse a form's fields. An oversized body gives none."""
-    body = b""
+    body = bytearray()
     async for part in request.stream():
         body += part
-        if len(body) > FORM_MAX_BYTES:
+        if len(body) > max_bytes:
             return {}
     pairs = parse_qsl(body.decode("utf-8", "replace"), keep_blank_values=True)
     fields = single_values((name, value) for name, value in pairs if name != "id")

@@ -119,26 +119,25 @@ def _ask(verb: str, fields: Mapping[str, str]) -> Ask:
     return Ask(verb, f"{label} {len(selected):,}", question, sent | selected, tone=tone)
 
 
-def _answer(verb: str, context: PageContext, fields: Mapping[str, str]) -> None:
+def _answer(verb: str, context: PageContext, fields: Mapping[str, str]) -> Task | str:
     queue = context.client.queue
     answer = partial(queue.answer, by=context.person.name, reason=fields.get("reason", "").strip())
     if "job" not in fields:
         selected = _selected(fields)
-        task = Task(verb.capitalize(), context.person.name, len(selected))
 
-        def work() -> None:
+        def work(task: Task) -> None:
             for one in approvals_of(queue.store, *set(selected.values())):
                 task.given += _anchor(one) in selected and answer(one, _VALUES[verb])
             task.refused += Counter({"no longer open": task.total - task.given})
 
-        context.tasks.run(task, work)
-        return
+        return Task(verb.capitalize(), len(selected), work, set(selected.values()))
     job_id, key = lookup_id(field(fields, "job")), field(fields, "approval")
     if not any(answer(one, _VALUES[verb]) for one in approvals_of(queue.store, job_id) if key_of(one) == key):
         raise QueueError(
             f"nothing was sent: this approval of job {job_id} is no longer open. It was answered, "
             "its time is over, or the job has ended; the job's page says which"
         )
+    return f"The request of job {job_id} was {'approved' if _VALUES[verb] else 'denied'}."
 
 
 def _back(to: Links, fields: Mapping[str, str]) -> str:

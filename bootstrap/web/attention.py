@@ -17,7 +17,8 @@ from callboard.reads.status import queues_behind, stuck_of
 from callboard.web.access import Role
 from callboard.web.axis import changes_since, link_to
 from callboard.web.failed import PAST_MINUTES
-from callboard.web.failures import REFUSED, buttons_of, is_refused
+from callboard.web.failure_commands import buttons_of
+from callboard.web.failures import REFUSED, is_refused
 from callboard.web.upcoming import outage_advice
 
 if TYPE_CHECKING:

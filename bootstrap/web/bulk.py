@@ -1,4 +1,4 @@
-"""Bulk admin commands, run one at a time in the background."""
+"""The outcomes of admin commands. Those on many jobs run in the background, one at a time."""
 
 from __future__ import annotations
 
@@ -7,34 +7,34 @@ import threading
 import time
 from collections import Counter
 from dataclasses import dataclass, field
-from functools import partial
 from typing import TYPE_CHECKING, Final
+from urllib.parse import parse_qsl
 
-from callboard.core.errors import QueueError, Unavailable
-from callboard.core.messages import LONG_COMMANDS, CancelJob, RetryJobs
-from callboard.core.records import CancelResult
+from callboard.core.errors import QueueError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Collection, Mapping
 
     from callboard.control.bulk import BulkReport
-    from callboard.core.messages import Done, Message
 
 SOON_S: Final = 1.0
 """The time a request waits for its task to finish."""
 SHOWN_S: Final = 60.0
 """The time a finished task's outcome stays on the pages."""
-_KEPT_MAX: Final = 5
+_KEPT_MAX: Final = 100
 _REASONS_MAX: Final = 4
 
 
 @dataclass(slots=True)
 class Task:
-    """One bulk action.
+    """A command's outcome, or its progress.
 
     Attributes:
-        title: The action, such as "Retry".
+        title: The action, such as "Retry". Without `work`, the whole outcome.
         total: The number of jobs it targets.
+        work: Acts on the jobs, and updates the task's counts.
+        subjects: The ids of the jobs and workflows whose pages show it.
+        page: The URL of the page that follows the command and shows it, relative to the dashboard's root.
         given: The number of jobs it was applied to.
         refused: Counts of the other jobs, by reason.
         notes: Sentences to show after the counts, each preceded by a space.
@@ -43,8 +43,10 @@ class Task:
     """
 
     title: str
-    by: str
-    total: int
+    total: int = 0
+    work: Callable[[Task], object] | None = None
+    subjects: Collection[str] = ()
+    page: str = ""
     given: int = 0
     refused: Counter[str] = field(default_factory=Counter)
     notes: str = ""
@@ -53,7 +55,9 @@ class Task:
 
     @property
     def summary(self) -> str:
-        """The progress text for a page."""
+        """The text for a page."""
+        if self.work is None:
+            return self.title
         done = f"{self.title}: {self.given:,} of {self.total:,} done"
         reasons = self.refused.most_common(_REASONS_MAX)
         others = self.refused.total() - sum(jobs for _, jobs in reasons)
@@ -65,54 +69,51 @@ class Task:
         """Take the counts of a report."""
         self.given, self.refused = len(report.done), Counter([*report.skipped.values(), *report.refused.values()])
 
+    def belongs_on(self, path: str, query: Mapping[str, str]) -> bool:
+        """Return True if this is the page that follows its command, or that of one of its subjects."""
+        own_path, _, own_query = self.page.lstrip("/").partition("?")
+        if (own_path, dict(parse_qsl(own_query))) == (path, {name: value for name, value in query.items() if value}):
+            return True
+        return path in {"job", "workflow"} and query.get("id") in self.subjects
+
 
 class Tasks:
-    """A runner of bulk actions, one at a time."""
+    """The tasks of the last minute, and a runner of their work."""
 
-    def __init__(self, command: Callable[[Message, str], Done], ended: Callable[[], None]) -> None:
-        """Store the callbacks: `command` runs one command for a user, and `ended` is called after each task."""
-        self._command = command
+    def __init__(self, ended: Callable[[], None]) -> None:
+        """Store the callback for the end of each task."""
         self._ended = ended
-        self._lock = threading.Lock()
+        self._working, self._listing = threading.Lock(), threading.Lock()
         self._tasks: list[Task] = []
 
-    def begin(self, task: Task, commands: Iterable[tuple[Message, int]]) -> None:
-        """Start a task and wait briefly for it. `commands` has each command with its job count, and may be lazy."""
-        self.run(task, partial(self._run_commands, task, commands))
-
-    def run(self, task: Task, work: Callable[[], object]) -> None:
-        """Start a function that updates the task's counts itself, and wait briefly for it."""
-        self._tasks = [*self._tasks, task][-_KEPT_MAX:]
-        threading.Thread(target=self._run_task, args=(task, work), name="callboard-orders", daemon=True).start()
+    def run(self, task: Task) -> None:
+        """List a task. If it has work, start that and wait briefly for it."""
+        with self._listing:
+            self._tasks = [*self._recent(), task][-_KEPT_MAX:]
+        if task.work is None:
+            self._end(task)
+            return
+        threading.Thread(target=self._work, args=(task, task.work), name="callboard-orders", daemon=True).start()
         task.over.wait(SOON_S)
 
-    def _run_commands(self, task: Task, commands: Iterable[tuple[Message, int]]) -> None:
-        for message, jobs in commands:
-            try:
-                done = self._command(message, task.by)
-                if isinstance(message, CancelJob) and done.count == CancelResult.TOO_LATE:
-                    task.refused["already ended"] += jobs
-                    continue
-                given = done.count if isinstance(message, LONG_COMMANDS) else jobs
-                task.given += given
-                if isinstance(message, RetryJobs) and given < jobs:
-                    task.refused[done.text] += jobs - given
-            except Unavailable:  # the others would wait for that server, too
-                raise
-            except QueueError as error:
-                task.refused[type(error).__name__] += jobs
-
-    def _run_task(self, task: Task, work: Callable[[], object]) -> None:
+    def _work(self, task: Task, work: Callable[[Task], object]) -> None:
         try:
-            with self._lock:
-                work()
+            with self._working:
+                work(task)
         except QueueError as error:
             task.refused[error.message] += task.total - task.given - task.refused.total()
         finally:
-            task.shown_until_s = time.monotonic() + SHOWN_S
-            task.over.set()
-            self._ended()
+            self._end(task)
 
-    def recent(self) -> list[Task]:
-        """Return the running and recently finished tasks."""
+    def _end(self, task: Task) -> None:
+        task.shown_until_s = time.monotonic() + SHOWN_S
+        task.over.set()
+        self._ended()
+
+    def _recent(self) -> list[Task]:
         return [task for task in self._tasks if task.shown_until_s > time.monotonic()]
+
+    def outcomes(self, path: str, query: Mapping[str, str]) -> list[str]:
+        """Return what a page says of its commands. A plain outcome gives way to the next, which may undo it."""
+        own = [task for task in self._recent() if task.belongs_on(path, query)]
+        return [task.summary for task in own if task.summary and (task.work is not None or task is own[-1])]

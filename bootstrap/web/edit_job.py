@@ -1,4 +1,4 @@
-"""Rerunning a finished job with edited arguments, as a new job. The original is unchanged."""
+"""Rerunning a finished job with edited arguments, as a new job. The original is marked as for a fork."""
 
 from __future__ import annotations
 
@@ -13,17 +13,18 @@ from callboard.core.codec import is_deep
 from callboard.core.definitions.argument_keys import filled
 from callboard.core.definitions.options import CARRIED, HEADERS_MAX, STORED, JobOptions, patterns_in
 from callboard.core.definitions.typed_values import without_unset
-from callboard.core.errors import CodecError, Conflict, InvalidArgument, NotFound, QueueError
+from callboard.core.durable.restarts import digest_of, lineage_of, mark_as_fork
+from callboard.core.errors import CodecError, Conflict, InvalidArgument, QueueError
 from callboard.core.lifecycle import FINISHED
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.registry import registry
-from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.ids import is_member
 from callboard.core.storage.key_spec import as_stored, limit_option
 from callboard.core.text.printable import json_text, truncated
 from callboard.reads.workflows import is_flow
 from callboard.web.access import Role
-from callboard.web.commands import Ask, Command, bring, field
+from callboard.web.commands import SHOWN, Ask, Command, bring, field
+from callboard.web.job_commands import job_in, job_version
 from callboard.web.job_texts import CALL_MAX, value_text
 
 if TYPE_CHECKING:
@@ -40,6 +41,8 @@ TEXTS_MAX_BYTES: Final = 16 << 10
 """The total size of editable arguments. URL encoding can triple it, and forms have a size limit."""
 FROM: Final = "edited-from"
 """The new job's header that holds the original's id."""
+PREFIX: Final = "edited-"
+"""The beginning of the new job's id."""
 _FIELD: Final = "argument."
 _LOG: Final = logging.getLogger("callboard.orders")
 
@@ -131,14 +134,23 @@ def _new_id(fields: Mapping[str, str]) -> str:
     values = sorted(
         (name, text) for name, text in fields.items() if name in {"job", "drawn"} or name.startswith(_FIELD)
     )
-    return f"edited-{hashlib.sha256(json.dumps(values).encode()).hexdigest()[:24]}"
+    return f"{PREFIX}{hashlib.sha256(json.dumps(values).encode()).hexdigest()[:24]}"
 
 
-def _run(context: PageContext, fields: Mapping[str, str]) -> None:
-    job_id, new_id = field(fields, "job"), _new_id(fields)
-    job = find_job(context.client.store, job_id)
-    if job is None:
-        raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
+def version_of(job: JobRecord, fork_id: str) -> str:
+    """Return a version of a job that also changes when somebody edits or forks it."""
+    return digest_of(job_version(job), fork_id)
+
+
+def _version(context: PageContext, fields: Mapping[str, str]) -> str:
+    job = job_in(context, fields)
+    fork_id = lineage_of(context.client.store, job.id).fork
+    is_repeated = fork_id == _new_id(fields)
+    return fields.get(SHOWN, "") if is_repeated else version_of(job, fork_id)
+
+
+def _run(context: PageContext, fields: Mapping[str, str]) -> str:
+    job, new_id = job_in(context, fields), _new_id(fields)
     if why := refusal(context, job):
         raise InvalidArgument(why)
     body = read_body(job.body)
@@ -152,11 +164,13 @@ def _run(context: PageContext, fields: Mapping[str, str]) -> None:
     )
     if pushed != new_id:
         raise Conflict(f"nothing was pushed: job {pushed} holds the unique key of these arguments", job=pushed)
+    mark_as_fork(context.client.store, job.id, new_id)
     _LOG.info("job %s was edited, and pushed as %s, by %s", job.id, new_id, context.person.name)
     try:
         record(context.client.store, Changed("RunEdited", job.queue, context.person.name, number=1))
     except QueueError as error:  # the push has still succeeded
         _LOG.warning("the push of %s was not recorded in the list of changes: %s", new_id, error.message)
+    return "The edited job was pushed."
 
 
 def _options(context: PageContext, job: JobRecord, body: Body) -> dict[str, Any]:
@@ -190,4 +204,4 @@ def _to_new(to: Links, fields: Mapping[str, str]) -> str:
     return to.job(_new_id(fields))
 
 
-bring({ORDER: Command(ROLE, ask, _run, _to_new)})
+bring({ORDER: Command(ROLE, ask, _run, _to_new, version=_version)})

@@ -8,7 +8,7 @@ from callboard.core.durable.refusals import refused_among
 from callboard.core.monitoring.search import typed
 from callboard.core.text.printable import count
 from callboard.web import charts
-from callboard.web.commands import Ask, buttons
+from callboard.web.failure_commands import buttons_of
 
 if TYPE_CHECKING:
     from callboard.web.failed import Group
@@ -72,18 +72,3 @@ def is_refused(context: PageContext, group: Group) -> bool:
         return False
     newest = tuple(one.known.newest.id for one in context.now.failed.groups)
     return group.known.newest.id in context.read(refused_among, newest)
-
-
-def buttons_of(context: PageContext, group: Group) -> list[Ask]:
-    """Return the button to retry one job or, once that has succeeded, the rest."""
-    if group.tried == "waits" or group.remedy.compensated or not group.is_retryable:
-        return []
-    name = "retry-cause" if group.tried == "works" else "retry-one"
-    fields = {
-        "cause": group.key,
-        "jobs": str(group.known.jobs),
-        "again": "yes" if group.tried else "",
-        "until": str(group.known.newest.finished_ms),
-        "parent": "" if group.remedy.retry.id == group.known.newest.id else group.remedy.retry.name,
-    }
-    return buttons(context, [name], fields)

@@ -8,6 +8,8 @@ from callboard.core.durable.restarts import lineage_of
 from callboard.core.monitoring.family import describe_progress
 from callboard.reads.family import SHOWN_MAX, parent_id, read_children, remedy_of
 from callboard.web.commands import buttons
+from callboard.web.edit_job import PREFIX
+from callboard.web.job_commands import job_version
 
 if TYPE_CHECKING:
     from callboard.core.monitoring.family import ChildView, Remedy
@@ -39,8 +41,8 @@ def relatives(context: PageContext, job: JobRecord) -> list[tuple[str, str, str]
     found += [
         (words, other, context.to.job(other))
         for words, other in (
-            ("A fork of job", lineage.original),
-            ("It was forked as", lineage.fork),
+            ("An edited copy of job" if job.id.startswith(PREFIX) else "A fork of job", lineage.original),
+            ("It was edited and run as" if lineage.fork.startswith(PREFIX) else "It was forked as", lineage.fork),
             ("It was replaced by job", remedy.successor),
         )
         if other
@@ -59,7 +61,7 @@ def retry_buttons(context: PageContext, job: JobRecord) -> list[Ask]:
     if remedy.compensated or remedy.successor:
         return []
     parent = {} if remedy.retry.id == job.id else {"parent": remedy.retry.name}
-    return buttons(context, ["retry"], {"id": remedy.retry.id, "job": remedy.retry.id, **parent})
+    return buttons(context, ["retry"], {"job": remedy.retry.id, "shown": job_version(remedy.retry), **parent})
 
 
 def child_rows(context: PageContext, job_id: str) -> tuple[list[ChildRow], int]:

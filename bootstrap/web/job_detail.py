@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.commands.reschedule import can_run_now
 from callboard.core.commands.retry_now import waits_to_retry
 from callboard.core.durable.published import newest_values
+from callboard.core.durable.restarts import lineage_of
 from callboard.core.durable.sleepers import due_ms_of, is_asleep
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.execution import output
 from callboard.core.lifecycle import FINISHED, Event
-from callboard.core.messages import RetryFailed
 from callboard.core.monitoring.causes import fold_frames
-from callboard.core.monitoring.changes import DEPLOY, LEADER, words_of
+from callboard.core.monitoring.changes import DEPLOY, LEADER, is_setting, words_of
 from callboard.core.monitoring.forecast import ends_ms
 from callboard.core.monitoring.job_waits import (
     attempts_begun,
@@ -27,7 +27,7 @@ from callboard.core.monitoring.job_waits import (
 from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.previews import MASK, is_secret, preview
 from callboard.core.monitoring.search import typed
-from callboard.core.records import JobState, Token
+from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.scheduling.replacements import with_key
 from callboard.core.storage.history import has_slept, may_have_run
@@ -42,16 +42,16 @@ from callboard.reads.sleepers import sleeper_of
 from callboard.reads.steps import read_run
 from callboard.reads.workflows import is_flow
 from callboard.web import approvals, edit_job, family, waits
-from callboard.web.access import Role
 from callboard.web.axis import changes_since, kind_of, link_to
-from callboard.web.commands import Ask, Command, bring, buttons, field, gives, number_in
+from callboard.web.commands import Ask, buttons
+from callboard.web.job_commands import job_version
 from callboard.web.job_texts import CALL_MAX, attempts_text, value_text
 from callboard.web.page_context import PageContext, node_events
 from callboard.web.redaction import HIDDEN
 from callboard.web.waterfall import ErrorRow, waterfall
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
 
     from callboard.core.records import JobRecord, RunRecord
 
@@ -236,6 +236,7 @@ def _editing(context: PageContext, job: JobRecord) -> dict[str, Any]:
     if why_not:
         raise InvalidArgument(why_not)
     ask = edit_job.ask({"job": job.id, "drawn": str(context.now.now_ms)})
+    ask = ask.carrying(shown=edit_job.version_of(job, context.read(lineage_of, job.id).fork))
     return {"edit": "", "form": (ask, edit_job.arguments_of(context, job)), "every": EDITING_S}
 
 
@@ -282,27 +283,13 @@ def _actions(context: PageContext, record: JobRecord) -> list[Ask]:
     )
     if family.remedy_for(context, record).is_refused:
         names = ("cancel", *names)
-    fields = {"id": record.id, "job": record.id}
+    fields = {"job": record.id, "shown": job_version(record)}
     retry = family.retry_buttons(context, record) if record.state is JobState.FAILED else []
     if record.token is not None and waits_to_retry(record):
         names, fields = ("retry-now", *names), {**fields, "epoch": str(record.token[0]), "seq": str(record.token[1])}
     elif can_run_now(record, context.now.now_ms):
         names = ("run-now", *names)
     return [*retry, *buttons(context, names, fields)]
-
-
-def _retry_now_button(fields: Mapping[str, str]) -> Ask:
-    return Ask(
-        "retry-now", "Retry now", "", {name: field(fields, name) for name in ("job", "epoch", "seq")}, tone="main"
-    )
-
-
-def _retry_now(fields: Mapping[str, str]) -> RetryFailed:
-    """Build a retry that applies only to the attempt that the page showed."""
-    return RetryFailed(field(fields, "job"), Token(number_in(fields, "epoch"), number_in(fields, "seq")))
-
-
-bring({"retry-now": Command(Role.OPERATE, _retry_now_button, gives(_retry_now), lambda to, f: to.job(field(f, "job")))})
 
 
 def _dates(context: PageContext, record: JobRecord) -> list[tuple[str, str, str]]:
@@ -378,7 +365,7 @@ def _last_run(context: PageContext, record: JobRecord) -> Run:
 
 
 def _with_changes(context: PageContext, record: JobRecord, runs: Sequence[Run]) -> list[Run]:
-    """Put the latest deploys, new leaders and commands on the job's queue or keys between its runs."""
+    """Put the latest deploys, new leaders and settings of the job's queue or keys between its runs."""
     until_ms = record.finished_ms or context.now.now_ms
     subjects = {record.queue, *tenant_and_keys(record.key_spec)[1]}
     changes = sorted(
@@ -386,7 +373,8 @@ def _with_changes(context: PageContext, record: JobRecord, runs: Sequence[Run]) 
             one.at_ms, words_of(one).text, name=kind_of(one).capitalize(), href=link_to(context, one.at_ms // MINUTE_MS)
         )
         for one in changes_since(context, record.pushed_ms).changes
-        if (one.what in {DEPLOY, LEADER} or one.about in subjects) and record.pushed_ms <= one.at_ms <= until_ms
+        if (one.what in {DEPLOY, LEADER} or (one.about in subjects and is_setting(one)))
+        and record.pushed_ms <= one.at_ms <= until_ms
     )
     return sorted([*runs, *changes[-_CHANGES_MAX:]], key=lambda run: (run.at_ms is None, run.at_ms or 0))
 

@@ -91,6 +91,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "rows": job_rows(context, found),
         "menus": menus(context, query, found),
         "step": query.step,
+        "until": _latest_ms(found),
         "links": search_links(context, query, found),
         "onward": _next_link(context, query, found, skip),
         "hints": narrower(context, query, found.shown),
@@ -175,18 +176,20 @@ def _retry_hint(checked: Found, number: int) -> str:
     return "".join(f" {jobs:,}{among} can't be retried: {reason}." for reason, jobs in reasons)
 
 
+def _latest_ms(found: Found) -> int:
+    """Return the time of the latest change among the matches. What changes after it was not shown."""
+    return max((one.changed_ms for one in found.targets), default=0)
+
+
 def _actions(context: PageContext, query: Query, number: int, found: Found, checked: Found) -> list[Ask]:
     """Return the bulk buttons.
 
     They cover the jobs that a search scanned, all failed jobs, or else as many as one scan reaches.
     """
-    fields = {"q": query.text, "jobs": str(number)}
-    if query.terms:
-        fields["looked"] = str(found.scanned)
-    elif query.state != "failed":
-        fields["jobs"] = str(min(number, SCAN_MAX))
-    elif found.shown:  # exclude jobs that fail while the user reads the confirmation
-        fields["until"] = str(found.shown[0].finished_ms or 0)
+    is_all = bool(query.terms) or query.state == "failed"
+    fields = {"q": query.text, "jobs": str(number if is_all else min(number, SCAN_MAX))}
+    # The plain lists have read only one page, but that of failed jobs begins with the latest.
+    fields["until"] = str(_latest_ms(found) if is_all else context.now.now_ms)
     names = _COMMANDS.get(query.state, ())
     if skipped := len(checked.not_retryable):
         fields["skipped"] = str(skipped)

@@ -17,7 +17,8 @@ from callboard.reads.status import blocked_queues, stuck_of
 from callboard.web import charts
 from callboard.web.access import Role
 from callboard.web.axis import recent_commands
-from callboard.web.commands import COMMANDS, Ask, buttons
+from callboard.web.commands import Ask, buttons
+from callboard.web.setting_commands import depth_form, slot_forms
 from callboard.web.upcoming import (
     describe_stop,
     due_minutes,
@@ -183,6 +184,7 @@ def page(context: PageContext) -> dict[str, Any]:
     pools = [(node.node, pool) for node in snapshot.status.nodes for pool in node.pools if name in pool.queues]
     line, rates = snapshot.history.queue(name), pace_of(snapshot, name)
     minutes = None if reason else empties(snapshot, queue)
+    scale, unscale = slot_forms(name, queue.ordered, max((pool.slots for _, pool in pools), default=0))
     return {
         "title": name,
         "queue": name,
@@ -193,12 +195,18 @@ def page(context: PageContext) -> dict[str, Any]:
         "rows": _rows(context, queue, line, rates, minutes, pools),
         "choices": _choices(context, queue, rates, [pool.slots for _, pool in pools]),
         "depth": counts.max_depth,
-        "aging": counts.aging_s,
+        "limit": depth_form(counts),
         "actions": _actions(context, queue),
         "ordered": ", ".join(
             f"{slots:,} on {'each node' if node == '*' else node}" for node, slots in sorted(queue.ordered.items())
         ),
-        "unscale": COMMANDS["unscale"].ask({"queue": name}),
+        "scale": scale,
+        "unscale": unscale,
+        "sharing": [
+            one.queue
+            for one in queues
+            if one.ordered and one is not queue and any(one.queue in pool.queues for _, pool in pools)
+        ],
         "running": [context.line(one, _since(context, one)) for one in running],
         "nexts": [context.line(one, f"waits {snapshot.age(one.due_ms)}") for one in upcoming],
         "commands": recent_commands(context, name),

@@ -9,13 +9,14 @@ from urllib.parse import quote, unquote
 from callboard.control.bulk import PAST, Bulk, BulkReport, cautions, describe_skipped, new_fork_id, restart_job
 from callboard.core.commands.reschedule import can_run_now
 from callboard.core.durable.restarts import refusal
+from callboard.core.durable.sagas import undone_by
 from callboard.core.errors import InvalidArgument
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring.job_filter import JobFilter
-from callboard.core.storage.job_states import in_parts
 from callboard.core.text.printable import count
 from callboard.web.access import RefusedError, Role
-from callboard.web.commands import TICKED_MAX, Ask, Command, bring, bulk_of, field, run_bulk
+from callboard.web.commands import Ask, Command, bring, field
+from callboard.web.job_commands import bulk_of, effects, task_of, version_in
 from callboard.web.search import SCAN_MAX, SHOWN_MAX, Query, find
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from callboard.control.bulk import BulkAction
     from callboard.core.durable.restarts import Action
     from callboard.core.records import JobRecord
+    from callboard.web.bulk import Task
     from callboard.web.page_context import Links, PageContext
     from callboard.web.search import Found
 
@@ -31,19 +33,17 @@ PAGE: Final = "restart"
 ROLE: Final = Role.OPERATE
 _ACTIONS: Final[tuple[Action, ...]] = ("fork", "rerun")
 _BULK_ACTIONS: Final[tuple[BulkAction, ...]] = ("rerun", "fork", "cancel", "reschedule")
-_IDS_MAX_BYTES: Final = 48 << 10
-"""The room for ids in a form, which names exactly the jobs of its preview."""
-_PREVIEWED_AT_ONCE: Final = 20
-"""The ids of this many jobs fit between that room and the limit of a form."""
-_FIELDS: Final = ("action", "job", "fork", "step", "id", "q")
+_PREVIEWED_MAX: Final = 1_000
+"""The jobs of one preview. Each fork or rerun takes several reads to plan."""
+_FIELDS: Final = ("action", "job", "fork", "step", "id", "q", "until", "shown")
 
 
 def restart_links(context: PageContext, job: JobRecord, step: str) -> list[tuple[str, str]]:
-    """Return the label and URL of each button of a step, without reading the store."""
+    """Return the label and URL of each button of a step."""
     return [
         (f"{action.capitalize()} from here…", context.to.page(PAGE, action=action, job=job.id, step=step))
         for action in _ACTIONS
-        if context.may(ROLE) and not refusal(action, job)
+        if context.may(ROLE) and not refusal(action, job) and not context.read(undone_by, (job.id,))
     ]
 
 
@@ -70,9 +70,11 @@ def page(context: PageContext) -> dict[str, Any]:
     step = context.query.get("step", "") if job_id else Query.of(field(context.query, "q")).step
     fields = {"action": action, "step": quote(step)}  # a browser would change its line breaks
     if job_id and action in ("fork", "rerun"):
+        fields["shown"] = version_in(context, {"job": job_id})
         report = restart_job(context.client.store, action, job_id, step or None, dry_run=True)
         fields |= {"job": job_id, "fork": new_fork_id(job_id) if action == "fork" else ""}
     else:
+        fields["until"] = str(context.client.store.store_now_ms())
         report, is_partial = _preview(context, bulk_of(context, action, _step(fields)))
         fields |= {"q": context.query["q"], "id": " ".join(report.done)}
     return {
@@ -82,7 +84,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "report": report,
         "action": action,
         "past": PAST[action],
-        "cautions": cautions(action, report),
+        "cautions": effects(context, action, list(report.done)) if action == "cancel" else cautions(action, report),
         "is_partial": is_partial,
         "skipped": describe_skipped(action, report),
         "back": _back(context.to, {**fields, "fork": ""}),
@@ -90,15 +92,14 @@ def page(context: PageContext) -> dict[str, Any]:
 
 
 def _preview(context: PageContext, bulk: Bulk) -> tuple[BulkReport, bool]:
-    """Return the dry run for as many matches as a form has room for, and whether there may be more."""
+    """Return the dry run for the first matches that it applies to, and whether there may be more."""
     found = find(context, field(context.query, "q"), SCAN_MAX, context.query.get("after", ""), math.inf)
-    report, room_bytes = BulkReport(), _IDS_MAX_BYTES
-    job_ids = [target.id for target in reversed(found.checked_targets())]
-    for part in in_parts(job_ids, _PREVIEWED_AT_ONCE if bulk.action == "reschedule" else 1):
-        if len(report.done) >= TICKED_MAX or room_bytes <= 0:
+    report, job_ids = BulkReport(), [target.id for target in reversed(found.checked_targets())]
+    while job_ids:
+        if not (room := _PREVIEWED_MAX - len(report.done)):
             return report, True
-        bulk.run(JobFilter(ids=tuple(part)), dry_run=True, report=report)
-        room_bytes -= sum(len(quote(f"{job_id} ", safe="")) for job_id in part if job_id in report.done)
+        bulk.run(JobFilter(ids=tuple(job_ids[:room])), dry_run=True, report=report)
+        del job_ids[:room]
     return report, not (found.whole or found.tag_whole)
 
 
@@ -130,7 +131,7 @@ def _ask(fields: Mapping[str, str]) -> Ask:
     )
 
 
-def _execute(context: PageContext, fields: Mapping[str, str]) -> None:
+def _execute(context: PageContext, fields: Mapping[str, str]) -> Task | str:
     action = _action(fields)
     if fields.get("job") and action in ("fork", "rerun"):
         restart_job(
@@ -141,9 +142,9 @@ def _execute(context: PageContext, fields: Mapping[str, str]) -> None:
             by=context.person.name,
             fork_id=field(fields, "fork") if action == "fork" else None,
         )
-        return
-    job_ids = tuple(dict.fromkeys(field(fields, "id").split()))
-    run_bulk(context, bulk_of(context, action, _step(fields)), job_ids)
+        return f"Job {fields['job']} was {PAST[action]}."
+    title = "Run now" if action == "reschedule" else action.capitalize()
+    return task_of(context, title, bulk_of(context, action, _step(fields)), fields)
 
 
 def _back(to: Links, fields: Mapping[str, str]) -> str:
@@ -151,4 +152,4 @@ def _back(to: Links, fields: Mapping[str, str]) -> str:
     return to.job(job_id) if job_id else to.page("jobs", q=fields.get("q", ""))
 
 
-bring({PAGE: Command(ROLE, _ask, _execute, _back)})
+bring({PAGE: Command(ROLE, _ask, _execute, _back, version=version_in)})

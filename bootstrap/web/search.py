@@ -20,6 +20,7 @@ from callboard.core.kv.values import LIST_NAME_MAX, NUMBER_MAX
 from callboard.core.monitoring.job_filter import JobFilter, error_texts, filter_of, tags_of
 from callboard.core.monitoring.search import SEARCH_MAX, Term, fits, pairs_of, terms_of
 from callboard.core.records import JobState, PageMark
+from callboard.core.storage.history import changed_ms
 from callboard.core.storage.key_lists import tenant_and_keys
 from callboard.reads.jobs import STATES, count_jobs, records_by_id, scan_newest, view_of
 from callboard.reads.step_search import matching
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 
     from callboard.core.monitoring.step_views import StepView
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord, Token
+    from callboard.core.records import JobRecord
     from callboard.web.page_context import PageContext
 
 CONDITIONS: Final = ("since", "until", "step")
@@ -186,10 +187,10 @@ def _text(value: Any) -> str:
 
 
 class Target(NamedTuple):
-    """A job that a command would apply to."""
+    """A job that a command would apply to, and the time of its latest change."""
 
     id: str
-    token: Token | None
+    changed_ms: int
 
 
 class Found(NamedTuple):
@@ -337,7 +338,7 @@ class _Search:
                 if self.skip <= len(self.targets) < self.skip + SHOWN_MAX:
                     self.shown.append(job)
                     self.steps |= {job.id: step} if step else {}
-                self.targets[job.id] = Target(job.id, job.token)
+                self.targets[job.id] = Target(job.id, changed_ms(job))
                 self.other_case = self.other_case or self.query.other_case_in(job)
 
 

@@ -9,6 +9,7 @@ import msgspec
 
 from callboard.actors.admin.audit import in_force
 from callboard.core.cluster.command_check import check_command
+from callboard.core.durable.restarts import digest_of
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.messages import ADMIN_COMMANDS as MESSAGES
 from callboard.core.messages import DrainNode, StopKey
@@ -17,7 +18,8 @@ from callboard.core.monitoring.changes import DEPLOY, ChangeText, change_spec, d
 from callboard.core.monitoring.versions import versions_of
 from callboard.core.text.printable import count
 from callboard.web.access import Role
-from callboard.web.commands import Ask, Command, bring, field, number_in
+from callboard.web.commands import Ask, Command, bring, field, number_in, sentence
+from callboard.web.setting_commands import effects_of, effects_of_drain
 
 if TYPE_CHECKING:
     from callboard.core.messages import Message
@@ -58,17 +60,19 @@ def undo_button(context: PageContext, one: Changed) -> Ask | None:
                     "left": str(len(serving) - len(new)),
                     **view,
                 }
-            )
+            ).carrying(shown=_nodes_version(new, serving))
         )
     if one.before is None or one.what not in _KINDS:
         return None
     ends = one.fields.get("until_ms"), one.before.get("until_ms")
     if any(isinstance(until_ms, int) and until_ms <= context.now.now_ms for until_ms in ends):  # an expired stop
         return None
+    fields = {"change": json.dumps([one.what, one.about, dict(one.fields), dict(one.before)]), **view}
     try:
-        return _set_back({"change": json.dumps([one.what, one.about, dict(one.fields), dict(one.before)]), **view})
+        _, given, before = _undoing(fields)
     except InvalidArgument:  # written by a version with different commands
         return None
+    return _set_back(fields) if given != before and context.read(in_force, before) == given else None
 
 
 def _view(fields: Fields) -> dict[str, str]:
@@ -121,15 +125,23 @@ def _set_back(fields: Fields) -> Ask:
     return Ask("set-back", label, question, {"change": fields["change"], **_view(fields)})
 
 
-def _undo(context: PageContext, fields: Fields) -> None:
-    """Undo a change only if it is still in force: the page may be hours old."""
+def _checked(context: PageContext, fields: Fields) -> Message:
+    """Return the command that undoes a change, if that is still in force: the page may be hours old."""
     subject, given, before = _undoing(fields)
     if in_force(context.client.store, before) != given:
         raise QueueError(
             f"nothing was set back: {subject[:200]} is no longer as that change left it. Its page, or the "
             "newer lines of Changes, say how it is now"
         )
-    context.order(msgspec.structs.replace(before, replace=True) if isinstance(before, StopKey) else before)
+    return msgspec.structs.replace(before, replace=True) if isinstance(before, StopKey) else before
+
+
+def _effects(context: PageContext, fields: Fields) -> list[str]:
+    return effects_of(context.client.store, _checked(context, fields))
+
+
+def _undo(context: PageContext, fields: Fields) -> str:
+    return f"The change was undone. {sentence(context.order(_checked(context, fields)).text)}".strip()
 
 
 # Deploys
@@ -162,21 +174,48 @@ def _drain_new(fields: Fields) -> Ask:
     )
 
 
-def _drain(context: PageContext, fields: Fields) -> None:
-    """Drain the nodes that now run the version, unless it has reached all nodes since the confirmation was shown."""
+def _nodes_version(new: list[str], serving: list[Serving]) -> str:
+    return digest_of(new, len(serving))
+
+
+def _new_nodes(context: PageContext, fields: Fields) -> tuple[list[str], list[Serving]]:
+    """Read the nodes that get jobs: those with the version, and all. Raises NotFound."""
     serving = _serving(context.client.store)
-    new = _with_version(serving, field(fields, "app"), field(fields, "version"))
-    if not new:
+    if not (new := _with_version(serving, fields["app"], fields["version"])):
         raise NotFound(f"no node that gets jobs has the version {fields['version'][:100]} any more")
-    if len(new) == len(serving) and number_in(fields, "left"):
-        raise QueueError("nothing was drained: by now no other node would be left. Go back to Changes, and try again")
+    return new, serving
+
+
+def _preview_drain(context: PageContext, fields: Fields) -> Ask:
+    new, serving = _new_nodes(context, fields)
+    effects = effects_of_drain(context.client.store, new) if len(new) < len(serving) else []
+    return _drain_new(fields)._replace(effects=effects)
+
+
+def _drain(context: PageContext, fields: Fields) -> str:
+    new, _ = _new_nodes(context, fields)
     for node in new:
         context.order(DrainNode(node))
+    return f"Drained: {some(new, len(new), 4)}."
 
 
 bring(
     {
-        "set-back": Command(Role.OPERATE, _set_back, _undo, _to_changes),
-        "drain-new": Command(Role.OPERATE, _drain_new, _drain, _to_changes),
+        "set-back": Command(
+            Role.OPERATE,
+            _set_back,
+            _undo,
+            _to_changes,
+            lambda context, fields: _set_back(fields)._replace(effects=_effects(context, fields)),
+            lambda context, fields: digest_of(_effects(context, fields)),
+        ),
+        "drain-new": Command(
+            Role.OPERATE,
+            _drain_new,
+            _drain,
+            _to_changes,
+            _preview_drain,
+            lambda context, fields: _nodes_version(*_new_nodes(context, fields)),
+        ),
     }
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.durable.sagas import undone_by
@@ -17,8 +18,10 @@ from callboard.reads.jobs import records_by_id, shown_result, view_of
 from callboard.reads.sleepers import sleepers_in, step_name_of
 from callboard.reads.workflows import is_flow
 from callboard.web import approvals, family, graph, waits
-from callboard.web.commands import Ask, buttons, step_label
+from callboard.web.commands import Ask, buttons
+from callboard.web.job_commands import job_version
 from callboard.web.job_texts import value_text
+from callboard.web.workflow_commands import step_label
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -98,7 +101,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "flow": flow_id,
         "step": "",
         "sentence": _sentence(context, found),
-        "under": _subheading(context, found),
+        "under": _subheading(context, found) + _cancelled_hint(found),
         "actions": _actions(context, found),
         **_questions(context, found),
         "relatives": family.relatives(context, found.root),
@@ -212,6 +215,15 @@ def _subheading(context: PageContext, found: Details) -> str:
     )
 
 
+def _cancelled_hint(found: Details) -> str:
+    """Name the remedy for a step that has failed only by a cancel. No retry helps there."""
+    steps = [step for step in found.plan.steps if found.stages[step.name] is Stage.FAILED and not step.count(At.FAILED)]
+    if not steps or found.root.state is JobState.CANCELLED:
+        return ""
+    command = shlex.join(["callboard", "rerun", found.root.id, steps[0].name])
+    return f" {steps[0].name} was cancelled or has expired. To run it again, use: {command}"
+
+
 # Buttons
 
 
@@ -221,6 +233,7 @@ def _actions(context: PageContext, found: Details) -> list[Ask]:
         return family.retry_buttons(context, found.root)
     failed = [step.name for step in found.plan.steps if _to_retry(found, step)]
     fields = {"flow": found.root.id, "step": failed[0] if len(failed) == 1 else "", "steps": str(len(failed))}
+    fields["shown"] = job_version(found.root)
     names = [*(["retry-step"] if failed else []), *(["cancel-flow"] if found.root.state is JobState.WAITING else [])]
     return buttons(context, names, fields)
 
@@ -231,6 +244,8 @@ def _failed_with_parent(context: PageContext, found: Details) -> bool:
 
 def _to_retry(found: Details, step: StepPlan) -> bool:
     """Return True if the step needs a retry. One that finished with tolerated failures blocks nothing."""
+    if found.root.state is JobState.CANCELLED:
+        return False
     compensated = step.name in found.described and found.described[step.name].id in found.undone
     return step.count(At.FAILED) > compensated and found.stages[step.name] is not Stage.DONE
 
@@ -251,7 +266,7 @@ def _row(context: PageContext, found: Details, step: StepPlan) -> StepListRow:
     record = found.described.get(step.name)
     several = sum(_to_retry(found, one) for one in found.plan.steps) > 1 and not _failed_with_parent(context, found)
     retries = several and _to_retry(found, step)
-    fields = {"flow": found.root.id, "step": step.name, "steps": "1"}
+    fields = {"flow": found.root.id, "step": step.name, "steps": "1", "shown": job_version(found.root)}
     asleep = None if step.count(At.FAILED) else _sleeper(context, found, step)
     text = waits.brief(context, asleep) if asleep else "" if record is None else _summary(context, step, record)
     return StepListRow(

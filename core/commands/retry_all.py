@@ -30,7 +30,7 @@ COMPENSATED: Final = "their compensations have begun"
 PARENT_COMPENSATED: Final = "a parent's compensations have begun"
 CHILD_COMPENSATED: Final = "the compensations of a child or step have begun"
 REPLACED: Final = "newer jobs have replaced them"
-FORKED: Final = "a fork does their work, so only a retry by id runs one"
+FORKED: Final = "a fork or an edited copy does their work, so only a retry by id runs one"
 KEY_HELD: Final = "another job holds their unique key"
 _PAGE: Final = 200
 """Jobs per store call. Each may have a megabyte."""

@@ -101,6 +101,18 @@ def forked_among(store: KvStore, job_ids: Sequence[str]) -> set[str]:
     return {one.list_name for one in entries_by_id(store, DATA, [_FORK + job_id for job_id in job_ids]).values()}
 
 
+def mark_as_fork(store: KvStore, job_id: str, fork_id: str) -> None:
+    """Record that a job which was pushed separately does another one's work, so that bulk retries skip the other."""
+    marks = ((_FORK, job_id, fork_id), (_ORIGINAL, fork_id, job_id))
+    store.apply_changes(
+        [
+            Change([Put(DATA, prefix + owner, other.encode(), owner), move_guard(HAS_FORKED)], owner=owner)
+            for prefix, owner, other in marks
+        ],
+        durable=True,
+    )
+
+
 def digest_of(*parts: object) -> str:
     """Return a short digest of plain values."""
     return sha256(ascii(parts).encode()).hexdigest()[:24]

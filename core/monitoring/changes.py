@@ -110,6 +110,12 @@ class Changed(NamedTuple):
         return self.what, self.about, more
 
 
+def is_setting(one: Changed) -> bool:
+    """Return True if a change applies to a whole queue, key or node, and not to some of its jobs."""
+    spec = change_spec(one.what)
+    return not spec.is_bulk and spec.category not in _TOGETHER_MS
+
+
 class Changes(NamedTuple):
     """The result of reading the audit log.
 

@@ -166,3 +166,9 @@ def _split(history: bytes | None) -> list[bytes]:
             return runs
         case _:
             raise CodecError("not the history of a job: it is an array of runs")
+
+
+def changed_ms(job: JobRecord) -> int:
+    """Return the time at which a job was pushed, ended, or was retried by an operator, whichever is the latest."""
+    retries_ms = (run.ended_ms for run in job.history if run.end == Event.OPERATOR_RETRY.value)
+    return max(job.pushed_ms, job.finished_ms or 0, *retries_ms)

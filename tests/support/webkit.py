@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import urllib.request
 import uuid
 from contextlib import contextmanager
+from html import unescape
 from urllib.error import HTTPError
 from urllib.parse import urlencode
 
@@ -57,6 +59,21 @@ class Board:
 
     def give(self, order, headers=None, **fields):
         return self.http.post("/order", data={"order": order, **fields}, headers=OURS if headers is None else headers)
+
+    def confirm(self, order, **fields):
+        """Press a button, and say yes to its question."""
+        question = self.give(order, **fields)
+        return self.give(**answer_to(question.text)) if question.status_code == 200 else question
+
+
+def hidden_fields(form):
+    return {name: unescape(value) for name, value in re.findall(r'type="hidden" name="([\w-]+)" value="([^"]*)"', form)}
+
+
+def answer_to(question):
+    """The fields that say yes on a question's page."""
+    number = re.search(r"Type (\d+) to go on", question)
+    return hidden_fields(question) | ({"typed": number[1]} if number else {})
 
 
 class _Stays(urllib.request.HTTPRedirectHandler):

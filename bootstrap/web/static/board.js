@@ -55,7 +55,7 @@ function show(page) {
 const title = document.title;
 let mark = "", held = false, asked = 0, fresh = Date.now(), trouble = "";
 
-const isBusy = () => held || $("dialog[open], .menus [open], main :active, [data-can]:checked") || !getSelection().isCollapsed;
+const isBusy = () => held || $("dialog[open], [aria-busy], .menus [open], main :active, [data-can]:checked") || !getSelection().isCollapsed;
 const write = (node, text) => node.textContent === text || (node.textContent = text);
 
 // Show whether the page is live, or since when it has been stale.
@@ -106,41 +106,40 @@ if (live) {
 const flow = $(".flow"), here = flow && ($(".failed", flow) || $(".running", flow));
 if (here) flow.scrollLeft = here.getBoundingClientRect().left - flow.getBoundingClientRect().left - flow.clientWidth / 2;
 
-// Confirmations: a command is sent once confirmed. Without this script, or for ticked boxes, the server asks on a
-// page of its own.
+// Confirmations: the server asks on a page of its own, whose form has exactly what the answer applies to. For a button
+// with `data-confirm`, that form is shown in a dialog. So is a refusal.
 
-function ask(button) {
-  const box = document.body.appendChild(make("dialog", "", { ariaLabel: button.dataset.ask })), { ask: question, type: typed, tone } = button.dataset;
-  const form = make("form", "", { method: "dialog" }), row = make("div", "", { className: "row" });
-  const field = make("input", "", { name: "typed", autocomplete: "off", inputMode: "numeric" });
-  const yes = make("button", button.textContent.replace("…", ""), { value: "yes", className: tone ? "" : "main" });
-  if (tone) yes.dataset.tone = tone;
-  if ($(".installation")) form.appendChild(make("p")).append($(".installation").cloneNode(true));
-  form.append(make("p", question));
-  if (typed) {
-    const label = make("label", `Type ${typed} to go on: `);
-    yes.disabled = true;
-    field.oninput = () => (yes.disabled = field.value.replace(/\D/g, "") !== typed.replace(/\D/g, ""));
-    label.append(field);
-    form.appendChild(make("p")).append(label);
+async function ask(button) {
+  const body = new URLSearchParams(new FormData(button.form, button));
+  const answer = await fetch(button.form.getAttribute("action"), { method: "POST", body });
+  if (answer.redirected) return location.assign(answer.url); // there was nothing to ask
+  const text = await answer.text(), page = new DOMParser().parseFromString(text, "text/html"), form = $("form.question", page);
+  const words = $("h1", page)?.textContent ?? text;
+  const box = document.body.appendChild(make("dialog", "", { ariaLabel: words, onclose: () => (box.remove(), button.focus()) }));
+  const close = make("button", form ? "No" : "Close", { type: "button", onclick: () => box.close() });
+  if (form) {
+    const typed = $("[name=typed]", form), yes = $(".row button", form);
+    form.className = "";
+    form.setAttribute("action", new URL(form.getAttribute("action"), answer.url));
+    $("h1", form).replaceWith(make("p", words));
+    $(".row a", form).replaceWith(close);
+    if (typed) (typed.oninput = () => (yes.disabled = typed.value.replace(/\D/g, "") !== typed.dataset.number))();
+    box.append(form);
+  } else {
+    box.append(make("p", words));
+    box.appendChild(make("div", "", { className: "row" })).append(close);
   }
-  row.append(make("button", "No", { type: "button", onclick: () => box.close("") }), yes);
-  form.append(row);
-  box.append(form);
-  box.onclose = () => {
-    box.remove();
-    if (box.returnValue !== "yes") return button.focus();
-    button.form.append(make("input", "", { type: "hidden", name: "sure", value: "yes" }));
-    button.form.append(make("input", "", { type: "hidden", name: "typed", value: field.value }));
-    delete button.dataset.ask;
-    button.form.requestSubmit(button);
-  };
   box.showModal();
 }
 
-document.addEventListener("click", (event) => {
-  const button = event.target.closest("button[data-ask]");
-  if (button) event.preventDefault(), ask(button);
+document.addEventListener("submit", async (event) => {
+  const button = event.submitter;
+  if (!button?.matches("[data-confirm]")) return;
+  event.preventDefault();
+  if (button.ariaBusy) return;
+  button.ariaBusy = "true";
+  await ask(button).catch((error) => (console.info(error), say("The dashboard does not answer.")));
+  button.ariaBusy = null;
 });
 
 // A selection offers only the commands that apply to some of its jobs, and sends only those jobs.

@@ -366,7 +366,7 @@ def test_tolerated_failures_ask_for_no_retry_and_a_large_result_is_named(days: S
     days.work()
     page = days.page("workflow", id=flow_id)
     assert (heading(page), "retry-step" in page) == ("workflow: completed.", False)
-    assert days.board.give("retry-step", sure="yes", flow=flow_id, steps="1").status_code == 404
+    assert days.board.confirm("retry-step", flow=flow_id, steps="1").status_code == 404
     for shown in (page, days.page("job", id=f"{flow_id}~long")):
         assert "a large result of 100," in shown
 
@@ -489,11 +489,11 @@ def test_a_family_is_linked_both_ways_and_names_all_that_it_waits_for(days: Show
     assert "is in 3 days; `callboard send o paid` or `callboard send o withdrawn` sends" in message
     assert "`callboard send o checked`" in days.why(check.id).sentence
     page = days.page("job", id=child.job_id)
-    assert buttons(page) == ["paid: yes", "paid: no", "withdrawn: yes", "withdrawn: no"]
+    assert buttons(page) == ["Send paid", "Send withdrawn"]
     assert all(one in page for one in ('href="/job?id=o"', "in progress: 1 of 2 jobs done"))
     assert "callboard" not in heading(page)
     assert buttons(days.page("workflow", id=child.id)) == buttons(page)
-    days.board.give("send", sure="yes", job=child.job_id, event="withdrawn", answer="yes")
+    days.board.give("send", sure="yes", job=child.job_id, event="withdrawn", answer="send")
     assert days.why(child.job_id).code == "waking"
     days.work()
     assert (days.result("o"), count_sleepers(days.rig.store)) == ("left", 0)

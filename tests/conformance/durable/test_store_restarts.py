@@ -216,7 +216,7 @@ def test_retry_of_all_skips_a_forked_job_and_the_children_that_its_fork_replaces
     failed = tuple(job.id for job in rig.store.jobs(JobState.FAILED, None, 100, None))
     done = execute(rig.store, RetryJobs(failed) if by_ids else RetryAllFailed(None))
     engine.work()
-    assert (LOG, "a fork does their work" in done.text) == ([5, 1], True)
+    assert (LOG, "a fork or an edited copy does their work" in done.text) == ([5, 1], True)
     if not by_ids:
         assert (done.count, done.text[:16]) == (1, f"{3 - forgets_parent} remain failed:")
     if not forgets_parent:

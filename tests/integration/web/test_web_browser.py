@@ -148,7 +148,7 @@ def finds_and_cancels(window, url):
     window.until("h1", "4 jobs match")
     window.open(f"{url}jobs?q=state:delayed to:later*")
     window.click("button", "Cancel all 4")
-    window.one("dialog input").type("4")
+    window.one("dialog [name=typed]").type("4")
     window.click("dialog button", "Cancel all 4")
     window.until("h1", "No job matches")
 
@@ -250,8 +250,8 @@ def test_commands_work_without_javascript(place, browser):
     window = browser(script=False)
     with board(place, "--role", "delete") as url:
         window.open(f"{url}queue?name=exports")
-        window.click("button", "Forget what waits")
-        window.one("h1", "Forget the 3 jobs that wait in exports?")
+        window.click("button", "Purge")
+        window.one("h1", "Delete the 3 jobs of exports that are not running or finished?")
         window.one("main input[name=typed]").type("3")
-        window.click("main button", "Forget what waits")
+        window.click("main button", "Purge")
         window.one("h1", "exports is paused, and nothing waits in it")

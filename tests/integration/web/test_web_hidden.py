@@ -106,8 +106,8 @@ def test_search_reveals_no_hidden_data(place):
 @pytest.mark.ci
 def test_command_applies_only_to_jobs_that_the_user_can_find(place):
     http = Http(callboard.web.app(place.client.url, arguments="delete", login=lambda _: ("x", "operate")))
-    fields = {"order": "cancel", "q": f"state:delayed to:{CANARY}", "jobs": "1", "sure": "yes", "typed": "1"}
-    http.post("/order", data=fields, headers=OURS)
+    fields = {"order": "cancel", "q": f"state:delayed to:{CANARY}", "jobs": "1"}
+    assert "applies to none of these jobs" in http.post("/order", data=fields, headers=OURS).text
     assert place.client.store.job(place.ids["delayed"]).state.name == "DELAYED"
     failures = http.get("/failures").text
     cause = re.search(r'name="cause" value="([^"]*)"', failures)[1]

@@ -258,13 +258,13 @@ def test_a_long_list_is_counted_by_the_leader_or_says_that_it_is_being_counted(b
 def test_bulk_action_affects_no_more_jobs_than_the_button_showed(board, node, typed):
     node.fail("charges", 4, "TimeoutError")
     page = board.page("jobs", q=typed)
-    fields = dict(re.findall(r'type="hidden" name="(q|jobs|looked|until)" value="([^"]*)"', page))
+    fields = dict(re.findall(r'type="hidden" name="(q|jobs|until)" value="([^"]*)"', page))
     then_ms = node.store.store_now_ms()
     eventually(lambda: node.store.store_now_ms() > then_ms, 5.0, "time goes on")
     node.fail("emails", 3, "TimeoutError")
     board.site._reads.renew()
-    board.give("retry", sure="yes", **fields)
-    eventually(lambda: "Retry: 4 of 4 done." in fresh(board, "failures"), 30.0, "they are retried")
+    board.confirm("retry", **fields)
+    eventually(lambda: "Retry: 4 of 4 done." in board.page("jobs", q=typed), 30.0, "they are retried")
     assert sum(one.failed for one in node.store.counts()) == 3
 
 

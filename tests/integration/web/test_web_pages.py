@@ -231,7 +231,7 @@ def test_irreversible_command_needs_typed_confirmation(board):
     for typed in ({}, {"typed": ""}, {"typed": "4"}):
         assert "Type 3 to go on" in board.give("purge", queue="emails", jobs="3", sure="yes", **typed).text
         assert store.counts(["emails"])[0].ready == 3
-    assert board.give("purge", queue="emails", jobs="3", sure="yes", typed="3").status_code == 303
+    assert board.confirm("purge", queue="emails", jobs="3").status_code == 303
     assert store.counts(["emails"])[0].ready == 0
 
 
@@ -243,7 +243,7 @@ def test_role_limits_buttons_and_commands(url, role, may):
     board = Board(url, role)
     board.client.store.push([NewJob("j", "any", "emails", body(to="x"))])
     page = board.page("queue", name="emails")
-    fields = {"queue": "emails", "jobs": "1", "slots": "3", "sure": "yes", "typed": "1"}
+    fields = {"queue": "emails", "jobs": "1", "slots": "3", "sure": "yes", "typed": "1", "until": "9" * 15}
     for order in ("pause", "scale", "purge"):
         assert board.give(order, **fields).status_code == (303 if order in may else 403), order
     assert ('value="pause"' in page) is ("pause" in may)
@@ -276,9 +276,9 @@ def test_malformed_commands_are_refused(board):
         (400, {"order": "pause", "queue": "a b", "sure": "yes"}),
         (400, {"order": "scale", "queue": "emails", "slots": "many"}),
         (400, {"order": "scale", "queue": "emails", "slots": "9" * 50}),
-        (400, {"order": "limit", "queue": "emails", "aging_s": "x"}),
+        (400, {"order": "limit", "queue": "emails", "max_depth": "1,5"}),
         (404, {"order": "retry-one", "cause": "x"}),
-        (404, {"order": "retry", "id": "j", "job": "j", "sure": "yes"}),
+        (404, {"order": "retry", "job": "j", "sure": "yes"}),
         (404, {"order": "x" * FORM_MAX_BYTES}),
     ):
         answer = board.http.post("/order", data=fields, headers=OURS)
@@ -361,9 +361,9 @@ def test_command_applies_to_the_selection_or_all_matches(board):
     assert 'value="j1 j2"' in asked
     board.give("cancel", q="state:delayed", jobs="6", id="j1 j2", sure="yes", typed="2")
     assert {record.id for record in store.jobs(JobState.CANCELLED, None, 10)} == {"j1", "j2"}
-    done = board.give("cancel", q="state:delayed to:u*", jobs="4", looked="4", sure="yes", typed="4")
+    done = board.confirm("cancel", q="state:delayed to:u*", jobs="4")
     assert done.headers["location"] == "/jobs?q=state%3Adelayed+to%3Au%2A"
-    assert "Cancel: 4 of 4 done." in board.page("jobs", q="state:delayed")
+    assert "Cancel: 4 of 4 done." in board.page("jobs", q="state:delayed to:u*")
     assert store.counts(["emails"])[0].delayed == 0
 
 
@@ -373,4 +373,4 @@ def test_the_whole_failed_list_is_retried_at_once(board):
     board.give("retry", q="state:failed", jobs="3", sure="yes")
     (counts,) = board.client.store.counts([queue])
     assert (counts.failed, counts.ready) == (0, 4)
-    assert "Retry: 3 of 3 done." in board.page("failures")
+    assert "Retry: 3 of 3 done." in board.page("jobs", q="state:failed")

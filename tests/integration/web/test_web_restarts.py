@@ -85,7 +85,7 @@ def test_bulk_action_applies_to_the_previewed_jobs_once(queue, action, jobs):
 
 @pytest.mark.usefixtures("queue")
 def test_preview_says_if_it_leaves_matches_out(monkeypatch):
-    monkeypatch.setattr(restarts, "TICKED_MAX", 1)
+    monkeypatch.setattr(restarts, "_PREVIEWED_MAX", 1)
     assert "More jobs may match" in Board(DEFAULT_STORE).page("restart", action="fork", q=WRONG)
 
 

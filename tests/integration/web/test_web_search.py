@@ -93,9 +93,9 @@ def test_command_applies_to_the_jobs_found_by_tag(board):
     queue.push_many(mail.bind(number) for number in range(300))
     ids = queue.push_many([mail.bind(1), mail.bind(2)], tags=["customer:1"])
     page = board.page("jobs", q="state:ready customer:1")
-    fields = dict(re.findall(r'type="hidden" name="(q|jobs|looked)" value="([^"]*)"', page))
-    board.give("cancel", **fields, sure="yes", typed="2")
-    assert "Cancel: 2 of 2 done." in board.page("jobs")
+    fields = dict(re.findall(r'type="hidden" name="(q|jobs|until)" value="([^"]*)"', page))
+    board.confirm("cancel", **fields)
+    assert "Cancel: 2 of 2 done." in board.page("jobs", q=fields["q"])
     assert sorted(job.id for job in queue.jobs(state="cancelled")) == sorted(ids)
 
 

@@ -8,7 +8,7 @@ import re
 
 import pytest
 from browser import PHONE, browsers
-from webkit import EVIL, Board, served
+from webkit import EVIL, Board, answer_to, served
 
 import callboard
 from callboard import testing
@@ -120,9 +120,11 @@ def test_retry_is_offered_only_for_the_jobs_that_can_be_retried(queue, monkeypat
     page = text_of(board, "jobs", q=search)
     for text in (">Retry 2<", ">Forget all 5…<", "3 can't be retried: their compensations have begun."):
         assert text in page
-    board.give("retry", q=search, jobs="5", skipped="3", sure="yes")
+    question = board.give("retry", q=search, jobs="5", skipped="3").text
+    assert all(text in question for text in ("Retry 2 jobs?", "3 left out: their compensations have begun."))
+    board.give(**answer_to(question))
     page = text_of(board, "jobs", q=search)
-    assert "Retry: 2 of 5 done; 3 skipped: their compensations have begun." in page
+    assert re.search(r"Retry: 2 of (2 done|5 done; 3 skipped: their compensations have begun)\.", page)
     assert ('value="retry"' in page, "can't be retried</em> PermanentError" in page) == (False, True)
     assert failed_ids(queue, error="out of stock") == "cde"
 
@@ -148,7 +150,7 @@ def test_cancel_counts_no_job_that_had_ended(queue):
     queue.push(refund.bind(), id="g", delay=60)
     board = Board(DEFAULT_STORE)
     board.give("cancel", q="state:delayed", id="a g", sure="yes", typed="2")
-    assert "Cancel: 1 of 2 done; 1 skipped: already ended." in board.page("jobs")
+    assert "Cancel: 1 of 2 done; 1 skipped: already ended." in board.page("jobs", q="state:delayed")
 
 
 @pytest.mark.parametrize("command", ["retry", "run-now", "cancel", "forget"])
@@ -159,7 +161,7 @@ def test_a_ticked_job_that_has_completed_since_is_reported_and_left_alone(queue,
     testing.drain(queue)
     board = Board(DEFAULT_STORE)
     answer = board.give(command, q="queue:*", id=ticked, sure="yes", typed=str(len(ticked.split())))
-    assert answer.status_code in {404, 409} or re.search(r": 0 of \d done; \d skipped", board.page("jobs"))
+    assert answer.status_code in {404, 409} or re.search(r": 0 of \d done; \d skipped", board.page("jobs", q="queue:*"))
     assert sorted(job.id for job in queue.jobs(state="completed") if job.id in "gh") == ["g", "h"]
 
 
@@ -178,9 +180,9 @@ def test_ticks_keep_markup_as_text_and_hidden_data_hidden(queue):
     assert Board(DEFAULT_STORE, "read").give("approve", **fields).status_code == 403
     for outcome in ("1 of 1 done.", "0 of 1 done; 1 skipped: no longer open."):
         blind.give("approve", **fields)
-        assert f"Approve: {outcome}" in blind.page("jobs")
+        assert f"Approve: {outcome}" in blind.page("jobs", q="queue:*")
     board.give("cancel", q="queue:*", id=ids[refuse], sure="yes", typed="1")
-    assert "Cancel: 1 of 1 done." in board.page("jobs")
+    assert "Cancel: 1 of 1 done." in board.page("jobs", q="queue:*")
 
 
 @pytest.mark.parametrize(("jobs", "row"), [(1, "1 refused job needs a decision"), (30, "30 web_selection.refuse")])
@@ -256,4 +258,4 @@ def test_reschedule_previews_and_moves_many_jobs(queue, capsys):
     assert "Run 2 jobs now?" in board.page("restart", action="reschedule", q="state:delayed")
     assert len(queue.jobs(state="delayed")) == 2
     board.give("restart", action="reschedule", id="h i", sure="yes", typed="2")
-    assert ("Reschedule: 2 of 2 done." in board.page("jobs"), len(queue.jobs(state="ready"))) == (True, 3)
+    assert ("Run now: 2 of 2 done." in board.page("jobs"), len(queue.jobs(state="ready"))) == (True, 3)

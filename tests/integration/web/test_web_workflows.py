@@ -77,12 +77,12 @@ def test_workflow_page_shows_failed_and_blocked_steps_and_resumes(board, jobs):
     assert "Retry 2 steps and go on" in page
     assert page.count(">Retry photos and go on<") == 1
     assert "held by captions" in page
-    assert board.give("retry-step", flow=flow_id, step="captions", steps="1", sure="yes").headers["location"] == (
+    assert board.confirm("retry-step", flow=flow_id, step="captions", steps="1").headers["location"] == (
         f"/workflow?id={flow_id}"
     )
     node.run()
     assert "Retry photos and go on" in board.page("workflow", id=flow_id)
-    board.give("retry-step", flow=flow_id, step="", steps="1", sure="yes")
+    board.confirm("retry-step", flow=flow_id, step="", steps="1")
     for _ in range(3):
         node.run()
     page = board.page("workflow", id=flow_id)
@@ -90,7 +90,7 @@ def test_workflow_page_shows_failed_and_blocked_steps_and_resumes(board, jobs):
     assert "4 of 4 steps are done" in page
     assert "returned 42" in page
     assert "<form method" not in page
-    assert board.give("retry-step", flow=flow_id, step="", steps="1", sure="yes").status_code == 404
+    assert board.confirm("retry-step", flow=flow_id, step="", steps="1").status_code == 404
 
 
 @pytest.mark.ci

@@ -112,4 +112,4 @@ def test_purge_and_erasure_call_their_cells(lab, set_cells):
     lab.start(nap, tenant="ada")
     callboard.Client().purge("default", tenant="bob")
     callboard.Client().erase(tenant="ada", timeout=0)
-    assert calls == [("default", "bob"), [lab.id]]
+    assert calls == [("default", "bob", None), [lab.id]]
