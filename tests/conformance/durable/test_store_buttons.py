@@ -1,5 +1,7 @@
 """Every button of the dashboard does what its page showed, while jobs arrive and a second operator acts."""
 
+# ruff: noqa: FBT003 - the table has expected values, some of them booleans
+
 from __future__ import annotations
 
 import html
@@ -9,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import pytest
 from numberskit import read
 from storekit import info
-from test_store_durable_shown import Shown, days  # noqa: F401 - a fixture
+from test_store_durable_shown import days  # noqa: F401 - a fixture
 from webkit import answer_to, hidden_fields
 
 import callboard
@@ -24,6 +26,8 @@ from callboard.web.commands import COMMANDS
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from test_store_durable_shown import Shown
+
 
 BROKEN = {"billing"}
 
@@ -31,7 +35,7 @@ BROKEN = {"billing"}
 @callboard.job(name="buttons.sync", max_attempts=1)
 def sync(number: int = 0):
     if BROKEN:
-        raise KeyError("billing")
+        raise ConnectionError(f"record {number}: billing is down")
 
 
 @callboard.job(name="buttons.release")
