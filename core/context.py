@@ -300,15 +300,16 @@ class JobContext(NamedTuple):
             what: A `Job` instance, `function.bind(...)`, or a `Workflow`.
             **options: The options of `queue.push`, except `id` and `unique`. The tenant defaults to this job's. With
                 `parent_close_policy="cancel"`, the child is cancelled when this job fails permanently, expires or is
-                cancelled. If it has completed by then, a strict job runs its compensations. `"cancel_always"` also
-                cancels a child that has not ended when this job completes. With the default, `"abandon"`, it goes on.
+                cancelled. If it has completed by then, its compensations run. `"cancel_always"` also cancels a child
+                that has not ended when this job completes. With `"abandon"`, it goes on. Without a policy it does too,
+                unless this job has compensations: it is then cancelled before they run, and stays if it has completed.
 
         Returns:
             The child's result.
 
         Raises:
-            JobFailed: The child failed permanently, was cancelled, or no longer exists. If it is not caught, a strict
-                job fails permanently, and another job uses its remaining attempts.
+            JobFailed: The child failed permanently, was cancelled, or no longer exists. If it is not caught, this
+                job fails permanently.
 
         Example:
             >>> @callboard.job
@@ -341,11 +342,11 @@ class JobContext(NamedTuple):
         return cast("tuple[str | None, Any]", self._steps().wait("wait_first", name, choices, timeout))
 
     def compensate(self, name: str, what: JobReturning[object], /, **options: Unpack[CompensationOptions]) -> None:
-        """Register a saga compensation: a job to run if this one fails permanently, expires, or is cancelled or purged.
+        """Register a saga compensation: a job to run if this one gives up, expires, or is cancelled or purged.
 
         A job can have up to 100, which run one at a time in reverse order. Call this before the step that it undoes.
-        Give the job `compensate_on`, so that only the errors named there undo it. After any other failure, or if
-        callboard itself refuses the job, they run only once you cancel it.
+        A job gives up by a `PermanentError`, or an error that `permanent` names. After any other failure, such as a
+        bug, they run only once you cancel it.
 
         Args:
             name: A name for this call, unique within the job.

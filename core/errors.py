@@ -246,7 +246,7 @@ class PermanentError(QueueError):
 
 
 def usage_failure(message: str, cause: BaseException | None = None) -> PermanentError:
-    """Return the error by which callboard itself fails a job for a mistake. `compensate_on` never names it."""
+    """Return the error by which callboard itself fails a job for a mistake. It never undoes a saga."""
     error = PermanentError(message, cause=cause)
     vars(error)[_USAGE_FAILURE] = True  # a subclass would change the error's recorded name
     return error
@@ -263,7 +263,10 @@ class StepFailed(PermanentError):
     Attributes:
         kind: The class name of the last attempt's error, or `Timeout`.
         traceback: The last attempt's traceback, as text.
+        is_permanent: True if the step's `permanent` names that error, so that it undoes a saga.
     """
+
+    is_permanent = False
 
     def __init__(self, message: str = "", job: object = None, *, kind: str = "", traceback: str = "") -> None:
         super().__init__(message, job)

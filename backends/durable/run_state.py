@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
     from concurrent.futures import Executor
 
+    from callboard.backends.durable.child_waits import Child
     from callboard.backends.durable.step_attempts import Attempt
     from callboard.backends.durable.stream_writer import StreamWriter
     from callboard.backends.durable.value_buffer import ValueBuffer
@@ -185,6 +186,7 @@ class RunState:
         attempts: The attempts whose functions are running.
         stopped_attempts: Those that were stopped, until their work has ended.
         last_step: The last step that this run has finished, without nested ones and cleanup.
+        unbound_children: The calls of children without a close policy that came before its first compensation.
         changed_by_steps: The arguments that a step has changed, by their ids.
         is_over: True once nothing more that the job sees is to be stored.
         misuse: The error with which the job fails permanently.
@@ -214,6 +216,7 @@ class RunState:
         self.attempts: set[Attempt] = set()
         self.stopped_attempts: set[Attempt] = set()
         self.last_step = ""
+        self.unbound_children: dict[str, Child] = {}
         self.changed_by_steps: dict[int, object] = {}
         self.concurrent = False
         self.misuse: PermanentError | None = None

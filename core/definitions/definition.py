@@ -55,8 +55,8 @@ class JobDefinition(NamedTuple):
         cron: The job's periodic schedules.
         calls: The function to which it forwards `args` and `kwargs`, if any.
         positional: For a Celery or Django task, the names of the parameters that receive its `args`.
-        strict: A warning fails the job permanently.
-        compensate_on: The errors that undo it. None means any failure.
+        strict: Some warnings refuse the job.
+        compensate_on: The errors that undo it. None means the permanent ones.
         record_arguments: Its steps' records have a short form of their arguments.
         convert_arguments: The option as it was given. None converts too, unless steps have run with unconverted values.
         limits: The limits that it declares for its keys.

@@ -32,8 +32,8 @@ class Mark(Enum):
     REVOKED = "revoked"  # it has completed, and is undone all the same
     DISCARDS = "discards"  # it has discarded children
     KEEPS_TURN = "turn"  # its serial key's turn passes only when it is undone
-    REFUSED = "refused"  # callboard itself has failed it, so its end waits for an operator
-    COMPENSATE_ON = "named"  # only named errors undo it, and its last run has raised none
+    REFUSED = "refused"  # it has failed without a deliberate error, so its end waits for an operator
+    COMPENSATE_ON = "named"  # only deliberate errors undo it, and its last run has raised none
 
 
 class Dependent(NamedTuple):
@@ -109,7 +109,7 @@ class SagaFacts(NamedTuple):
 
     @property
     def needs_refusal(self) -> bool:
-        """True if it has failed in a way that its `compensate_on` does not name, and is not yet refused."""
+        """True if it has failed without a deliberate error, and is not yet refused."""
         is_marked = Mark.COMPENSATE_ON in self.marks and Mark.REFUSED not in self.marks
         return is_marked and self.state is JobState.FAILED and not (self.has_expired or self.undo_begun)
 
@@ -127,7 +127,7 @@ class Phase(Enum):
     WATCH = auto()  # its job is live
     WAIT = auto()  # for its dependents
     KEEP = auto()  # until its parent's end
-    REFUSE = auto()  # it has failed, and `compensate_on` does not name its error
+    REFUSE = auto()  # it has failed without a deliberate error
     END_REFUSAL = auto()  # a refused job was cancelled, or has completed
     FORGET = auto()  # a refused job was deleted, so its work stays
     COMPENSATE = auto()

@@ -1,8 +1,8 @@
-"""Refused jobs: sagas and children that callboard itself has failed. Nothing is undone until an operator decides.
+"""Refused jobs: sagas without a deliberate error, and children that callboard itself has failed.
 
-The run stores a mark in its saga, and a `refused` entry as an index. Both last until a retry reads the job's steps, or
-the job is cancelled or gone. The leader stores them for a job with `compensate_on` whose run could not, and such a job
-counts as refused from its failure on. `docs/internals/durable.md` has the rules.
+Nothing is undone until an operator decides. The run stores a mark in its saga, and a `refused` entry as an index. Both
+last until a retry reads the job's steps, or the job is cancelled or gone. The leader stores them for a marked saga
+whose run could not, and such a job counts as refused from its failure on. `docs/internals/durable.md` has the rules.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from callboard.core.durable.ending import Mark
 from callboard.core.execution.run_entries import TOPIC, put_saga
 from callboard.core.kv.kinds import REFUSED, SAGA, UNDO
 from callboard.core.kv.store import entries_by_id, scan
-from callboard.core.kv.values import Change, Drop, Expect, InList, Put
+from callboard.core.kv.values import Change, Drop, Expect, Put
 from callboard.core.records import JobState
 from callboard.core.storage.end_errors import has_expired
 from callboard.core.storage.ids import CHILD
@@ -24,6 +24,7 @@ from callboard.core.storage.key_lists import serial_key
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
+    from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import FlowChanges, JobRecord
 
@@ -37,19 +38,21 @@ def put_refusal(job_id: str, kept_key: str) -> list[Put]:
 
 
 def refuse(job: JobRecord, marks: Collection[Mark], expects: Sequence[Expect]) -> Change:
-    """Return the change that refuses a failed job with `compensate_on`."""
+    """Return the change that refuses a failed saga."""
     kept_key = serial_key(job.key_spec) if Mark.KEEPS_TURN in marks else None
     return Change([*put_refusal(job.id, kept_key or ""), put_saga(job.id, 0)], expects, notify=[TOPIC])
 
 
 def refuse_now(store: JobStore, job_ids: Sequence[str] | None) -> None:
-    """Store the refusals that the leader has yet to: of these jobs, or of those that it checks next.
+    """Store the refusals that the leader has yet to: of these jobs, or of all.
 
     It would take the deletion of such a job for a purge, and undo it.
     """
-    if job_ids is None:
-        job_ids = [entry.id for entry in store.read_entries([InList(SAGA, limit=IDS_MAX)]).entries[0]]
-    sagas = entries_by_id(store, SAGA, job_ids)
+    for page in scan(store, SAGA, IDS_MAX) if job_ids is None else [entries_by_id(store, SAGA, job_ids).values()]:
+        _refuse_failed(store, {entry.id: entry for entry in page})
+
+
+def _refuse_failed(store: JobStore, sagas: Mapping[str, KvEntry]) -> None:
     jobs = _failed_with_mark(store, list(sagas))
     keeping = marked(store, [job.id for job in jobs], Mark.KEEPS_TURN)
     changes = [
@@ -61,7 +64,7 @@ def refuse_now(store: JobStore, job_ids: Sequence[str] | None) -> None:
 
 
 def _failed_with_mark(store: JobStore, job_ids: Sequence[str]) -> list[JobRecord]:
-    """Return those of these jobs that have failed in a way that their `compensate_on` does not name."""
+    """Return those of these jobs that have failed without a deliberate error."""
     return [
         job
         for part in in_parts(sorted(marked(store, job_ids, Mark.COMPENSATE_ON)))

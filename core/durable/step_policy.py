@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypedDict
 from callboard.core.checks import from_now
 from callboard.core.definitions.options import exception_classes, parse_options
 from callboard.core.definitions.retry import backoff, listed_delay_s
-from callboard.core.errors import InvalidArgument, PermanentError, RetryLater
+from callboard.core.errors import InvalidArgument, JobFailed, PermanentError, RetryLater, StepFailed
 from callboard.core.execution.error_groups import decisive, parts_of
 from callboard.core.job import job_here
 from callboard.core.records import Backoff
@@ -39,6 +39,13 @@ class StepPolicy(NamedTuple):
     timeout_s: float | None
     permanent: tuple[type[BaseException], ...]
     in_transaction: bool = False
+
+    def declares_permanent(self, error: BaseException) -> bool:
+        """Return True if `permanent` names this error, or each of a group's. Another call's failure is no verdict."""
+        return all(
+            isinstance(part, self.permanent) and not isinstance(part, StepFailed | JobFailed)
+            for part in parts_of(error)
+        )
 
     def pause_s(self, error: Exception, attempt: int, draw: float) -> float | None:
         """Return the pause after a failed attempt, or None if it was the last. `draw` is a random number below 1."""

@@ -29,7 +29,7 @@ def refund(item: str) -> None:
     print(f"refunded {item}")
 
 
-@callboard.job(max_attempts=1, compensate_on=OutOfStock)
+@callboard.job(max_attempts=1)
 def fulfil(item: str) -> None:
     """Charge and ship. After any failure but OutOfStock, the order waits on the failed list with nothing undone."""
     job = callboard.current_job()

@@ -96,6 +96,13 @@ class Record:
         self.ending = [label, label + STOPPED]  # the jobs that its ending has waited for or run
 
     @property
+    def has_bound_children(self):
+        return any(child.bound for child in self.children.values())
+
+    def stops(self, child):  # E2
+        return child.bound or bool(self.compensations)
+
+    @property
     def has_undo(self):
         return bool(self.compensations) or any(child.bound and child.has_undo for child in self.children.values())
 
@@ -239,14 +246,14 @@ class Model:
         for job in [job for job in self.jobs.values() if job.state == "live" and self.main in job.family]:
             if job is not running:
                 job.state = "gone"
-            elif job.bound:
+            elif job.parent and job.parent.stops(job):
                 job.state = "cancelled"
 
     def cancel(self, job):
         if job.state == "live":
             job.state = "cancelled"
             for child in job.children.values():
-                if child.bound:  # E2
+                if job.stops(child):
                     self.cancel(child)
 
     def retry(self, job):
@@ -330,7 +337,8 @@ class Model:
                 job.attempt += 1
             if outcome == "permanent" or job.attempts >= JOB_ATTEMPTS:
                 job.state = "failed"
-                is_unnamed = job.code.compensate_on not in ("", run.error_class)  # E10
+                may_be_held = job.code.compensate_on or job.compensations or job.has_bound_children
+                is_unnamed = may_be_held and run.error_class != (job.code.compensate_on or "PermanentError")  # E10
                 if ((outcome == "permanent" and run.refused) or is_unnamed) and not job.undone:
                     self.await_operator(job)
             elif outcome == "returned":  # E1
@@ -346,7 +354,7 @@ class Model:
             job.warnings.add("child_outlives_parent")
 
     def await_operator(self, job):  # E8: the operator retries the job, or else cancels it
-        if not (job.parent or job.compensations):
+        if not (job.parent or job.compensations or job.has_bound_children):
             self.may_be_refused.add(job.label)
             return
         self.point(job, "refused", "", ["prune", "retry"] if not self.races_on_retry else ["prune"])
@@ -429,10 +437,10 @@ class Model:
             return
         children = list(job.children.values())
         for child in children:  # E2
-            if child.bound and child.state == "live":
+            if job.stops(child) and child.state == "live":
                 self.cancel(child)
                 self.settle(child)
-            if child.bound or child.label in job.ending:
+            if job.stops(child) or child.label in job.ending:
                 job.ending += child.ending
         for child in reversed(children):  # E3
             if child.bound and child.state == "completed" and not child.undone:

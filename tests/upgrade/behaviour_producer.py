@@ -8,6 +8,7 @@ import sys
 from importlib import import_module
 
 import callboard
+from callboard.core.durable.refusals import refused_among
 
 app = import_module(os.environ["APP"])
 client = callboard.Client()
@@ -29,6 +30,7 @@ CALLS = {
     "push": app.push,
     "cancel": app.cancel,
     "outcomes": lambda job_ids: [app.outcome(job_id) for job_id in job_ids],
+    "refused": lambda job_ids: bool(refused_among(callboard.connect().store, job_ids)),
     "started": started,
     "returned": returned,
     "pause": client.pause,

@@ -144,7 +144,7 @@ class Run(ExitStack):
         DISRUPTIONS[self.disruption](self)
         outcomes = {row: self.wait_ended(row) for row in self.rows}
         for row, (outcome, *_) in outcomes.items():
-            if row.endswith("saga") and not outcome.startswith("completed"):
+            if row.endswith("saga") and not (outcome.startswith("completed") or self.call("refused", self.ids[row])):
                 self.wait(lambda row=row: "refunded" in self.events(row), f"{row} is compensated")
         self.processes[-1].terminate()  # a task is reported as revoked before it has stopped
         self.processes[-1].wait(DEADLINE_S)

@@ -75,7 +75,7 @@ def _encoder(run: Run, value: object) -> Callable[[], bytes | None] | None:
 
 
 def record_failure(run: Run, error: BaseException) -> None:
-    """Store what the error that has left the job and its hooks means for `compensate_on`."""
+    """Store what the error that has left the job and its hooks means for its saga, and its parent's."""
     with suppress(Exception):  # the job's own error is reported, and without this write nothing is undone
         if attempts_max := _attempts_to_record(run, error):
             steps = engine.steps_of_run(run.context)
@@ -92,7 +92,8 @@ async def arecord_failure(run: Run, error: BaseException) -> None:
 
 def _attempts_to_record(run: Run, error: BaseException) -> int:
     """Return how many attempts the job has with this error, or 0 if the error is nothing to record."""
-    if run.compensate_on is None and not run.job.id.startswith(CHILD):
+    may_be_saga = run.compensate_on is not None or not run.job.first_run or run.steps() is not None
+    if not (may_be_saga or run.job.id.startswith(CHILD)):
         return 0
     if run.is_failed_hook or run.stopped is not None or not isinstance(error, Exception):
         return 0

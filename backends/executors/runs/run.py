@@ -280,7 +280,6 @@ class Run(Execution):
 
     @property
     def permanent(self) -> tuple[type[BaseException], ...]:
-        """The exception classes that are not retried."""
         return (PermanentError, *self.definition.permanent)
 
     def is_permanent(self, error: BaseException) -> bool:

@@ -1,9 +1,9 @@
-"""With `compensate_on`, only the named errors undo a job. After any other failure it waits for an operator."""
+"""Only a deliberate error undoes a saga, or one that `compensate_on` names. Any other failure holds it."""
 
 from __future__ import annotations
 
 import asyncio
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 from durable_rig import DAY_S, Days
@@ -11,6 +11,7 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import execute
+from callboard.backends.durable.step_history import StepHistory
 from callboard.core.definitions import hooks
 from callboard.core.durable.refusals import refused_among
 from callboard.core.error_record import encode_error
@@ -29,6 +30,14 @@ class OutOfStock(Exception):
 
 
 class Discontinued(OutOfStock):
+    pass
+
+
+class TooHeavy(Exception):
+    pass
+
+
+class NoPaper(Exception):
     pass
 
 
@@ -59,12 +68,12 @@ def note(text):
     LOG.append(text)
 
 
-@callboard.step(max_attempts=2, retry_after=0)
+@callboard.step(max_attempts=2, retry_after=0, permanent=TooHeavy)
 def pack():
     reach("step")
 
 
-@callboard.job(name="named.label", max_attempts=1)
+@callboard.job(name="named.label", max_attempts=1, permanent=NoPaper)
 def label():
     reach("grandchild")
 
@@ -76,7 +85,7 @@ async def courier():
     await current_job().arun("label", label.bind())
 
 
-@callboard.step(max_attempts=1)
+@callboard.step(max_attempts=1, permanent=TooHeavy)
 def scan():
     reach("child's step")
 
@@ -92,7 +101,7 @@ def fulfil():
     job.step("ship", LOG.append, "ship")
 
 
-OPTIONS = {"strict": True, "max_attempts": 2, "retry_after": 1, "compensate_on": NAMED}
+OPTIONS = {"max_attempts": 2, "retry_after": 1, "compensate_on": NAMED}
 order = callboard.job(fulfil, name="named.order", **OPTIONS)
 with_hook = callboard.job(fulfil, name="named.with_hook", on_failure=lambda error: LOG.append(error.kind), **OPTIONS)
 
@@ -104,7 +113,6 @@ async def async_order():
 
 class Order(callboard.Job):
     job_name = "named.class"
-    job_strict = True
     job_compensate_on = NAMED
     max_attempts = 2
     retry_after = 1
@@ -113,7 +121,7 @@ class Order(callboard.Job):
         fulfil()
 
 
-@callboard.job(name="named.parent", strict=True)
+@callboard.job(name="named.parent")
 def parent():
     current_job().compensate("undo", note.bind("undo parent"))
     current_job().run("order", order.bind(), parent_close_policy="cancel")
@@ -147,10 +155,25 @@ MISTAKES = {
 
 
 @contextmanager
-def deployed(name, compensate_on):
+def deployed(name, compensate_on, **options):
     """Give a job another `compensate_on` for a while."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setitem(vars(registry)["_jobs"], name, registry.get(name)._replace(compensate_on=compensate_on))
+        patch.setitem(
+            vars(registry)["_jobs"], name, registry.get(name)._replace(compensate_on=compensate_on, **options)
+        )
+        yield
+
+
+@pytest.fixture(params=["compensate_on", "default"])
+def either(request):
+    """Run a test with `compensate_on`, and without any option."""
+    with deployed("named.order", NAMED if request.param == "compensate_on" else None):
+        yield
+
+
+@pytest.fixture
+def default():
+    with deployed("named.order", None, permanent=(OutOfStock, callboard.JobFailed)):
         yield
 
 
@@ -190,6 +213,7 @@ def kill(days):
 PLACES = ["top", "function", "step", "child", "child's step", "grandchild"]
 
 
+@pytest.mark.usefixtures("either")
 @pytest.mark.parametrize("place", PLACES)
 def test_another_error_undoes_nothing_and_a_retry_goes_on(days, place):
     job_id = asleep(days)
@@ -202,6 +226,108 @@ def test_a_subclass_of_a_named_error_undoes_the_job(days, place):
     asleep(days)
     FAULTS[place] = Discontinued()
     assert log_after_work(days) == ["refund"]
+
+
+@pytest.mark.usefixtures("default")
+@pytest.mark.parametrize("place", PLACES)
+@pytest.mark.parametrize("error", [callboard.PermanentError, Discontinued])
+def test_a_permanent_error_undoes_the_job_without_an_option(days, place, error):
+    asleep(days)
+    FAULTS[place] = error()
+    assert log_after_work(days) == ["refund"]
+
+
+@pytest.mark.usefixtures("default")
+@pytest.mark.parametrize(
+    ("error", "place", "undoes"),
+    [
+        (TooHeavy, "step", True),
+        (TooHeavy, "child's step", True),
+        (NoPaper, "grandchild", True),
+        (TooHeavy, "function", False),
+        (NoPaper, "child", False),
+    ],
+)
+def test_permanent_of_a_step_or_child_counts_only_for_its_own_errors(days, error, place, undoes):
+    job_id = asleep(days)
+    FAULTS[place] = error()
+    if undoes:
+        assert log_after_work(days) == ["refund"]
+    else:
+        assert_waits_and_then_ships(days, job_id)
+
+
+def test_compensate_on_replaces_the_permanent_errors(days):
+    with deployed("named.order", (OutOfStock,)):
+        job_id = asleep(days)
+        FAULTS["step"] = TooHeavy()
+        assert_waits_and_then_ships(days, job_id)
+
+
+def test_a_step_s_verdict_outlasts_the_cleanup_and_its_replay(days):
+    @callboard.job(name="named.apologising")
+    def apologising():
+        current_job().compensate("refund", note.bind("refund"))
+        try:
+            current_job().step("pack", pack)
+        except callboard.StepFailed:
+            current_job().sleep("calm down", 5)
+            raise
+
+    FAULTS["step"] = TooHeavy()
+    asleep(days, apologising.bind())
+    assert log_after_work(days) == ["refund"]
+
+
+@callboard.job(name="named.declined")
+def declined():
+    current_job().compensate("undo", note.bind("undo child"))
+    raise callboard.PermanentError("declined")
+
+
+@callboard.job(name="named.careless", max_attempts=2, retry_after=1)
+def careless():
+    with suppress(callboard.JobFailed):
+        current_job().run("declined", declined.bind())
+    raise NameError
+
+
+@pytest.mark.parametrize("child", [label, careless])
+def test_a_child_without_anything_to_undo_fails_into_its_parent_s_fallback(days, child):
+    @callboard.job(name=f"named.fallback.{child is label}")
+    def fallback():
+        current_job().compensate("refund", note.bind("refund"))
+        try:
+            current_job().run("first choice", child.bind())
+        except callboard.JobFailed:
+            current_job().step("fallback", LOG.append, "fallback")
+
+    FAULTS["grandchild"] = NameError()
+    asleep(days, fallback.bind())
+    assert log_after_work(days) == ["undo child"] * (child is careless) + ["fallback"]
+
+
+@pytest.mark.usefixtures("default")
+def test_a_saga_of_version_1_is_held_after_a_bug_above_its_first_step(days):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(StepHistory, "mark", lambda _: None)
+        job_id = asleep(days)
+    FAULTS["top"] = NameError()
+    assert_waits_and_then_ships(days, job_id)
+
+
+def test_a_bug_holds_a_saga_whose_rerun_has_cut_its_compensation(days):
+    @callboard.job(name="named.rerun", max_attempts=1)
+    def rerun():
+        reach("top")
+        current_job().step("quote", int)
+        current_job().compensate("refund", note.bind("refund"))
+        current_job().sleep("approval", 10)
+        current_job().step("ship", LOG.append, "ship")
+
+    days.queue.rerun(job_id := asleep(days, rerun.bind()), "quote")
+    FAULTS["top"] = NameError()
+    assert_waits_and_then_ships(days, job_id)
 
 
 @pytest.mark.parametrize("job", [async_order.bind(), Order()], ids=["async", "class"])
@@ -265,16 +391,14 @@ def test_it_protects_a_job_that_fell_asleep_without_it(days, failure, monkeypatc
     assert_waits_and_then_ships(days, job_id)
 
 
-def test_code_without_it_undoes_the_job_after_any_failure(days):
-    asleep(days)
-    job_id = kill(days)
-    log_after_work(days)
-    with deployed("named.order", None):
+def test_exception_names_any_error_of_the_code(days):
+    with deployed("named.order", (Exception,)):
+        asleep(days)
         FAULTS["function"] = NameError()
-        days.queue.failed.retry(job_id)
         assert log_after_work(days) == ["refund"]
 
 
+@pytest.mark.usefixtures("either")
 def test_a_run_stores_its_own_refusal_before_the_leader_sees_the_failure(days):
     job_id = asleep(days, max_attempts=1)
     FAULTS["function"] = NameError()
@@ -286,6 +410,7 @@ def test_a_run_stores_its_own_refusal_before_the_leader_sees_the_failure(days):
     assert_waits_and_then_ships(days, job_id)
 
 
+@pytest.mark.usefixtures("either")
 @pytest.mark.parametrize("has_leader_seen_it", [False, True])
 @pytest.mark.parametrize(("action", "log"), [("cancel", ["refund"]), ("forget", []), ("forget all", [])])
 def test_an_operator_decides_a_killed_job(days, action, log, has_leader_seen_it):
@@ -301,6 +426,19 @@ def test_an_operator_decides_a_killed_job(days, action, log, has_leader_seen_it)
     assert log_after_work(days) == [*log, "next"]
 
 
+@pytest.mark.usefixtures("default")
+def test_forgetting_all_undoes_none_of_many_killed_jobs(days, monkeypatch):
+    monkeypatch.setattr("callboard.core.durable.refusals.IDS_MAX", 2)
+    for _ in range(5):
+        asleep(days)
+    days.rig.clock.advance(10)
+    days.lead()
+    while (job := days.take()) is not None:
+        days.finish(Outcome(job.held, OutcomeKind.FAILED, error=encode_error(ErrorRecord("ChildDied", "killed"))))
+    assert (days.queue.failed.flush(), log_after_work(days)) == (5, [])
+
+
+@pytest.mark.usefixtures("either")
 def test_a_killed_child_lets_its_parent_sleep_on(days):
     parent_id = asleep(days, parent.bind())
     child_id = kill(days)
@@ -308,6 +446,7 @@ def test_a_killed_child_lets_its_parent_sleep_on(days):
     assert days.queue.job(parent_id).state == "completed"
 
 
+@pytest.mark.usefixtures("either")
 @pytest.mark.parametrize("is_between_attempts", [False, True])
 @pytest.mark.parametrize("end", ["cancel", "expiry", "purge"])
 def test_a_cancel_an_expiry_and_a_purge_undo_it(days, end, is_between_attempts):

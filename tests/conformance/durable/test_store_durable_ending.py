@@ -176,6 +176,51 @@ def test_a_child_that_has_ended_before_its_parent_stays_without_a_warning(engine
     assert (finish(engine), warnings_of(engine, done), warnings_of(engine, failed)) == ("b", [], [])
 
 
+@pytest.mark.parametrize(
+    ("own", "policy", "log"),
+    [([make("a")], None, "a b -b -a"), ([make("a")], "abandon", "a b -a c"), ([], None, "b c")],
+)
+def test_unfinished_child_without_a_policy_is_cancelled_before_the_compensations(engine, own, policy, log):
+    job_id = start(engine, *own, child(make("b", 50), WAIT, make("c"), parent_close_policy=policy))
+    engine.queue.cancel(job_id)
+    finish(engine)
+    with suppress(callboard.NotFound):
+        engine.queue.send(engine.queue.children(job_id)[0].id, "go")
+    assert finish(engine) == log
+
+
+def test_completed_child_without_a_policy_stays(engine):
+    start(engine, make("a"), child(make("b"), parent_close_policy=None), FAIL)
+    assert finish(engine) == "a b -a"
+
+
+@callboard.job(name="ending.late_saga")
+async def late_saga(pause_s):
+    job = current_job()
+    charge = asyncio.create_task(job.arun("charge", saga.bind([make("b"), WAIT])))
+    await job.asleep("pause", pause_s)
+    await job.acompensate("refund", remove.bind("a"))
+    await asyncio.wait([charge], timeout=1000)
+
+
+@pytest.mark.parametrize("pause_s", [0, 5])
+def test_child_that_began_before_the_first_compensation_is_cancelled_too(engine, pause_s):
+    job_id = engine.queue.push(late_saga.bind(pause_s))
+    finish(engine)
+    engine.queue.cancel(job_id)
+    assert finish(engine) == "b -b -a"
+
+
+def test_child_without_a_policy_outlives_a_saga_that_completes(engine):
+    job_id = engine.queue.push(late_saga.bind(0))
+    finish(engine)
+    engine.work(1000)
+    (found,) = engine.queue.children(job_id)
+    assert (engine.result(job_id), warnings_of(engine, job_id), found.state) == (None, [], "delayed")
+    engine.queue.cancel(found.id)
+    finish(engine)
+
+
 def test_a_child_whose_job_is_cancelled_shows_as_cancelled(engine):
     job_id = start(engine, child(WAIT, parent_close_policy="abandon"))
     engine.queue.cancel(engine.queue.children(job_id)[0].job_id)
@@ -319,8 +364,10 @@ def test_parent_that_names_children_by_attempt_is_retried(engine):
 
 
 def test_descendant_with_an_ancestors_serial_key_is_refused(engine):
-    with pytest.raises(callboard.JobFailed, match="would never get the turn"):
-        engine.result(start(engine, child(child(child(**KEY))), **KEY))
+    job_id = start(engine, child(child(child(**KEY))), **KEY)
+    assert any("would never get the turn" in job.error for job in engine.queue.failed.list())
+    engine.queue.cancel(job_id)
+    finish(engine)
 
 
 # The serial turn
@@ -420,7 +467,7 @@ def test_each_attempt_of_a_step_registers_its_own_compensation(engine):
         current_job().compensate("remove", remove.bind(next(names)))
         raise ConnectionError
 
-    @callboard.job(name="ending.provision")
+    @callboard.job(name="ending.provision", permanent=ConnectionError)
     def provision():
         current_job().step("create", create)
 

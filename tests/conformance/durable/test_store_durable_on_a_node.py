@@ -117,6 +117,25 @@ def test_a_child_that_was_cancelled_as_it_ran_has_no_result(days, node, leads):
     assert days.result(job_id) == "failed"
 
 
+@callboard.job(name="on_a_node.saga")
+def saga(count: int, gives_up: bool):  # noqa: FBT001 - a job's argument
+    job = callboard.current_job()
+    job.compensate("undo", steps.bind("undone"))
+    for number in range(count):
+        job.run(f"child {number}", child.bind("plain"))
+    if gives_up:
+        raise callboard.PermanentError("declined")
+
+
+@pytest.mark.parametrize("gives_up", [False, True])
+def test_a_saga_has_its_short_children_s_results_in_one_run(days, node, gives_up):
+    node.meanwhile = lambda: run_next(days)
+    job_id = days.queue.push(saga.bind(15, gives_up))
+    assert run_next(days) is (OutcomeKind.FAILED if gives_up else OutcomeKind.COMPLETED)
+    days.work(2)
+    assert ([one.state for one in days.queue.children(job_id)], DONE) == (["completed"] * 15, ["undone"] * gives_up)
+
+
 def test_a_parent_sleeps_if_the_change_feed_may_hide_something(days, node, monkeypatch):
     monkeypatch.setattr(workflow_results, "_CHANGES_MAX", 1)
     node.meanwhile = lambda: run_next(days)

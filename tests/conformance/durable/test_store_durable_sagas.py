@@ -42,7 +42,7 @@ def do(what, times=1):
     return what * times
 
 
-@callboard.job(name="sagas.book", max_attempts=1)
+@callboard.job(name="sagas.book", max_attempts=1, permanent=ConnectionError)
 def book():
     job = current_job()
     for part in ("seat", "card"):
@@ -79,9 +79,12 @@ def test_compensations_run_last_first_however_a_sleeping_job_ends(days, end):
         days.queue.send(job_id, "visa")
         days.lead()
         days.rig.succeed(days.session, days.take(), OutcomeKind.FAILED)
+        days.work(1)
+        assert DID == ["seat", "card"]
+        days.queue.cancel(job_id)
     elif end != "expire":
         days.queue.cancel(job_id)
-    days.work({"expire": 8 * DAY_S, "crash": 1}.get(end, 0))
+    days.work(8 * DAY_S if end == "expire" else 0)
     assert (DID, entries_left(days)) == (UNDONE, [])
 
 

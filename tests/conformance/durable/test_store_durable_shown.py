@@ -143,7 +143,7 @@ def test_refused_job_shows_with_what_waits_behind_it(days: Shown):
 def refund(): ...
 
 
-@callboard.job(name="shown.saga", max_attempts=1)
+@callboard.job(name="shown.saga", permanent=ZeroDivisionError)
 def saga(then: str):
     job = callboard.current_job()
     job.compensate("refund", refund.bind())
@@ -409,7 +409,7 @@ def test_sleepers_are_no_backlog_and_nothing_is_behind(days: Shown):
 BAD_PAGES = set()
 
 
-@callboard.job(name="shown.page", max_attempts=1)
+@callboard.job(name="shown.page", permanent=ValueError)
 def read_page(number: int):
     if number in BAD_PAGES:
         raise ValueError("the page is unreadable")

@@ -54,7 +54,7 @@ def refund():
     LOG.append("refund")
 
 
-@callboard.job(name="selection.saga", strict=True, max_attempts=1)
+@callboard.job(name="selection.saga", max_attempts=1, compensate_on=Exception)
 def saga(*, in_child=False):
     current_job().compensate("refund", refund.bind())
     if in_child:

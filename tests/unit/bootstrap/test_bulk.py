@@ -34,7 +34,7 @@ def reserve():
     current_job().compensate("release", program.bind("wait"))
 
 
-@callboard.job(name="bulk.program", max_attempts=1)
+@callboard.job(name="bulk.program", max_attempts=1, permanent=ValueError)
 def program(text):
     job = current_job()
     calls = {

@@ -182,12 +182,12 @@ class World:
             return await self.step(f"{name} late", sends=[name])
 
 
-@callboard.job(name="programs.plain", max_attempts=5, retry_after=0)
+@callboard.job(name="programs.plain", max_attempts=5, retry_after=0, compensate_on=Exception)
 def plain():
     next(World.current.main().__await__(), None)  # nothing in it suspends
 
 
-@callboard.job(name="programs.awaiting", max_attempts=5, retry_after=0)
+@callboard.job(name="programs.awaiting", max_attempts=5, retry_after=0, compensate_on=Exception)
 async def awaiting():
     await World.current.main()
 

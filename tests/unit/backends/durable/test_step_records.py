@@ -149,7 +149,7 @@ def test_connection_of_a_transaction_shifts_no_name():
 
 
 def test_children_and_compensations_have_their_jobs_outcomes(lab):
-    work = as_job(lambda what, fails=0: lab.do(what, fails), max_attempts=1)
+    work = as_job(lambda what, fails=0: lab.do(what, fails), permanent=ConnectionError)
 
     def job():
         current_job().compensate("release", work.bind("released"))
