@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pickle
+import queue
 import subprocess
 import sys
 import threading
@@ -140,10 +141,12 @@ def test_a_sleep_ends_when_its_job_is_interrupted_and_the_next_one_takes_its_tim
 
 def test_an_interruption_before_the_sleep_shortens_no_other_one(sleep):
     target = Target()
-    other = threading.Thread(target=target.interrupt, args=(1,))
+    go = queue.SimpleQueue()
+    other = threading.Thread(target=lambda: go.get() and target.interrupt(1))
+    other.start()  # not within the work: an interruption in the middle of `start` becomes a KeyError
 
     def work():
-        other.start()
+        go.put("now")
         other.join()
 
     target.arm(1)
