@@ -188,7 +188,8 @@ class World:
             case "reuse id":
                 if self.status("main") == "failed":
                     self.queue.failed.forget(self.name)
-                self.push("reuser", self.name, SPARED)
+                with suppress(Conflict):  # the model says whether the id is free
+                    self.push("reuser", self.name, SPARED)
 
     def retry(self, label):
         if self.status(label) == "refused":
