@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.actors.framework.base import DISPATCHER, Actor, Component
 from callboard.actors.leader.assigner import Assigner
 from callboard.actors.leader.delivery import Delivery
+from callboard.actors.leader.followers import Followers
 from callboard.actors.leader.opening_hours import KnownHours
 from callboard.actors.leader.outliers import OutlierDetector
 from callboard.actors.leader.session_cache import SessionCache
@@ -99,6 +100,7 @@ class Rounds(Component):
         self.hours = KnownHours(parts)
         self.assigner = Assigner(parts)
         self.delivery = Delivery(actor)
+        self.followers = Followers(parts)
         self._flows = Flows(parts)
         self._rerouter = Rerouter(parts, reroute_s, self.assigner)
         self._outliers = OutlierDetector(parts)
@@ -115,6 +117,7 @@ class Rounds(Component):
         """Discard the state of the previous term."""
         self.session_cache.begin()
         self.hours.until_s = -math.inf
+        self.followers.is_pending = True
         self._flows.begin()
         self._rerouter = Rerouter(self.parts, self._reroute_s, self.assigner)
         self._outliers = OutlierDetector(self.parts)
@@ -146,6 +149,8 @@ class Rounds(Component):
         survey, feed = self._read_for_feed(epoch) if for_feed else self._read_for_jobs(epoch)
         write = RoundWrite()
         if feed is not None:
+            if feed.has_followers:  # first, since this round may start their holders
+                self.followers.settle(epoch)
             feed.advance_workflows(self.assigner.most)
             feed.update_holders(survey)
             later_survey = self._admit(epoch, feed, survey)

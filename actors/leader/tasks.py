@@ -5,7 +5,7 @@ from typing import Final
 from callboard.core.messages import CheckSessionsDue, FlowsDue, HoursDue, MinuteDue, OutliersDue, PollDue, PruneDue
 
 TASKS: Final[dict[tuple[str, type], tuple[str, ...]]] = {
-    ("Dispatcher", CheckSessionsDue): ("check_sessions",),
+    ("Dispatcher", CheckSessionsDue): ("check_sessions", "check_followers"),
     ("Dispatcher", OutliersDue): ("check_outliers",),
     ("Dispatcher", FlowsDue): ("advance_flows",),
     ("Dispatcher", HoursDue): ("read_hours",),

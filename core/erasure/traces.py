@@ -18,6 +18,7 @@ from callboard.core.kv.kinds import (
     CELERY_MESSAGE,
     CELERY_RESULT,
     EVENT,
+    FOLLOWER,
     PLAN,
     REPLACING,
     WAKES,
@@ -127,6 +128,7 @@ class Traces:
             store.apply_changes([Change([Drop(kind, job_id) for job_id in part for kind in (CELERY_RESULT, REVOKED)])])
         for kind in (CELERY_CHORD, CELERY_MESSAGE):
             rewrite_entries(store, kind, lambda one: None if one.id.partition(" ")[2] in self._ids else one.data)
+        rewrite_entries(store, FOLLOWER, lambda one: None if one.list_name in self._ids else one.data)
         rewrite_entries(store, REQUEST, lambda one: None if _text(one) in self._ids else one.data)
 
     def _erase_large_results(self) -> None:

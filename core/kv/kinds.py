@@ -57,6 +57,8 @@ REFUSED: Final = "refused"
 """See `core/durable/refusals.py`."""
 REPLACING: Final = "replacing"
 """See `core/scheduling/replacements.py`."""
+FOLLOWER: Final = "follower"
+"""See `core/scheduling/followers.py`."""
 STATE: Final = "state"
 """See `core/durable/state.py`."""
 INBOX: Final = "inbox"
@@ -117,6 +119,7 @@ KINDS: Final = {
     UNDO: Kind(Owner.JOB, End.AFTER_USE),
     REFUSED: Kind(Owner.JOB, End.AFTER_USE),
     REPLACING: Kind(Owner.JOB, End.AFTER_USE),
+    FOLLOWER: Kind(Owner.JOB, End.AFTER_USE),
     "holds": Kind(Owner.JOB, End.AFTER_USE),
     "turn": Kind(Owner.JOB, End.AFTER_USE),
     "large": Kind(Owner.JOB, End.AFTER_USE),

@@ -37,11 +37,12 @@ NOT_WRITTEN_HERE = {
     "expires",
     "state_age",
     "replacing",
+    "follower",
     "refused",
 }
 """Only Celery, a migration, some stores, and a setting of retention write these. A push deletes its own request.
 
-`test_store_refusals.py` has the ends of a refusal.
+`test_store_refusals.py` has the ends of a refusal, and `test_store_followers.py` those of a follower.
 """
 
 

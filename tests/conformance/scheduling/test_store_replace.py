@@ -178,8 +178,9 @@ def test_a_workflow_is_replaced_with_its_jobs_and_its_id_can_be_reused(engine, r
 @pytest.mark.parametrize("is_workflow", [False, True])
 def test_a_tick_replaces_the_job_of_the_last_one(engine, rig, is_workflow):
     scheduler = callboard.Scheduler(engine.queue)
-    scheduler.add(callboard.chain(undo.bind("")) if is_workflow else undo.bind(""), "* * * * *", unique=MAIN)
-    ids = [engine.push("pushed")]
+    job = callboard.chain(undo.bind("")) if is_workflow else undo.bind("")
+    scheduler.add(job, "* * * * *", unique=MAIN)
+    ids = [engine.queue.push(job, unique=MAIN)]
     with scheduler:
         for _ in range(2):
             rig.clock.advance(60)

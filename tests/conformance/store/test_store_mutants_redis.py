@@ -80,7 +80,7 @@ def unique_checked_before_the_insert(patch: Patch) -> None:
         pause_after_check()
         return PushReceipt(tuple(held), 0, notified=False) if held else push(self, jobs)
 
-    in_lua("insert", "if keys then holders_of(keys, held) end", "")(patch)
+    in_lua("insert", "keys and holders_of(group, held)", "{}")(patch)
     patch.setattr(RedisStore, "push", mutant)
 
 

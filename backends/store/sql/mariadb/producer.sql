@@ -25,3 +25,24 @@ INSERT IGNORE INTO callboard_keys (unique_key, id, until_ms) VALUES (?1, ?2, ?3)
 
 -- name: key_holder
 SELECT id FROM callboard_keys WHERE unique_key = ? LOCK IN SHARE MODE
+
+-- See reservations.py.
+-- name: reservations
+SELECT unique_key FROM callboard_keys {by PRIMARY} WHERE unique_key {texts ?}
+
+-- name: free_reservations
+SELECT unique_key FROM callboard_keys {by PRIMARY} WHERE unique_key {texts ?} {lock skip}
+
+-- name: reserve
+INSERT INTO callboard_keys (unique_key, id, until_ms) VALUES (?1, '', ?2) ON DUPLICATE KEY UPDATE until_ms = ?2
+
+-- name: lock_reservations
+SELECT id FROM callboard_keys {by PRIMARY} WHERE unique_key {texts ?} FOR UPDATE
+
+-- With this setting, MariaDB would refuse to lock a row that is newer than the caller's snapshot.
+-- name: lock_newer_reservations
+SET STATEMENT innodb_snapshot_isolation = OFF FOR
+SELECT id FROM callboard_keys {by PRIMARY} WHERE unique_key {texts ?} FOR UPDATE
+
+-- name: snapshot_isolation
+SHOW VARIABLES LIKE 'innodb_snapshot_isolation'

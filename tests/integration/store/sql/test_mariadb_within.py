@@ -198,6 +198,50 @@ def test_a_reused_id_holds_up_pushes_of_adjacent_ids_until_the_commit(url, store
     assert store.counts(["q"])[0].ready == 5
 
 
+def is_waiting(url) -> bool:
+    others = "SELECT info FROM information_schema.processlist WHERE db = database() AND id <> connection_id()"
+    return any((info or "").endswith("FOR UPDATE") for (info,) in asked(url, others))
+
+
+@pytest.mark.parametrize("level", ["READ COMMITTED", "REPEATABLE READ"])
+@pytest.mark.parametrize("ends", ["commit", "rollback"])
+def test_an_id_in_two_transactions_holds_up_no_other_push(url, store, level, ends):
+    store.push([job("order-0")])
+    with ThreadPoolExecutor(2) as threads, closing(ByDriver(url)) as first, closing(ByDriver(url)) as second:
+        with second.raw.cursor() as cursor:
+            cursor.execute(f"SET SESSION TRANSACTION ISOLATION LEVEL {level}")
+        store.push([job("order-5")], connection=first.given)
+        repeat = threads.submit(store.push, [job("order-5"), job("order-8")], connection=second.given)
+        eventually(lambda: is_waiting(url), 20.0, "the repeat waits")
+        assert store.push([job("order-1")]).new == 1
+        getattr(first, ends)()
+        assert repeat.result(20.0).new == (1 if ends == "commit" else 2)
+        assert store.push([job("order-2"), job("order-6")]).new == 2
+        assert store.push([job(f"other-{n}") for n in range(9)], connection=first.given).new == 9
+        second.commit()
+    assert store.counts(["q"])[0].ready == 6
+
+
+def test_a_key_in_two_transactions_does_not_keep_its_holder_from_ending(url, store):
+    with ThreadPoolExecutor(1) as threads, closing(ByDriver(url)) as first, closing(ByDriver(url)) as second:
+        store.push([job("a", unique="k")], connection=first.given)
+        duplicate = threads.submit(store.push, [job("b", unique="k")], connection=second.given)
+        eventually(lambda: is_waiting(url), 20.0, "the duplicate waits")
+        first.commit()
+        assert duplicate.result(20.0).ids == ("a",)
+        store.cancel("a")
+        assert store.job("a").state is JobState.CANCELLED
+
+
+def test_a_reservation_may_be_newer_than_the_callers_snapshot(url, store):
+    with closing(ByDriver(url)) as caller:
+        with caller.raw.cursor() as cursor:
+            if cursor.execute("SHOW VARIABLES LIKE 'innodb_snapshot_isolation'"):
+                cursor.execute("SET innodb_snapshot_isolation = ON")
+            cursor.execute("SELECT * FROM orders")
+        assert store.push([job("order-1", unique="k")], connection=caller.given).new == 1
+
+
 def test_a_recycled_test_database_has_no_deleted_ids_that_hold_up_pushes(kind, url):
     with closing(ByDriver(url)) as neighbour:
         with neighbour.raw.cursor() as cursor:

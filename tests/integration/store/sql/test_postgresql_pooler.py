@@ -158,6 +158,13 @@ def test_a_push_in_one_round_trip_joins_a_transaction_through_it(url):
         assert (store.job("gone"), store.job("kept").state) == (None, JobState.READY)
 
 
+def test_only_committed_jobs_can_start_beside_a_transaction(url):
+    with closing(opened(url)) as store, psycopg.connect(url) as caller:
+        store.push([job("before")])
+        store.push([job("own")], connection=caller)
+        assert [one.id for one in store.startable_within(["before", "own", "unknown"], caller)] == ["before"]
+
+
 @pytest.mark.slow
 def test_a_poll_stands_in_for_each_topic_of_a_node(server):
     edit(server.url, "CREATE DATABASE polled")
