@@ -81,7 +81,8 @@ ABSENT: Final = Node(None, ["absent"])
 class Snapshot:
     """The state of an object. The classes of `packages` are the application's, even if they are installed."""
 
-    def __init__(self, root: object, packages: Collection[str]) -> None:
+    def __init__(self, root: object, packages: Collection[str], depth_max: int = _DEPTH_MAX) -> None:
+        self._depth_max = depth_max
         self._packages = {*packages, *([_package(type(root))] if _is_record(type(root)) else [])}
         self._seen: dict[int, Node] = {}
         self.root = self._node(root, 0)
@@ -98,7 +99,7 @@ class Snapshot:
             return Node(value, ["enum", name_of(kind), value.name])
         if id(value) not in self._seen:
             self._seen[id(value)] = Node(value, ["opaque", kind.__name__])  # for a cycle
-            if depth < _DEPTH_MAX:
+            if depth < self._depth_max:
                 is_container = issubclass(kind, dict | list | tuple | set | frozenset | deque)
                 self._seen[id(value)] = (self._container if is_container else self._object)(value, depth + 1)
         return self._seen[id(value)]
@@ -125,7 +126,7 @@ class Snapshot:
     def _object(self, value: Any, depth: int) -> Node:
         kind: Any = value.__class__
         own = [base for base in kind.__mro__ if base.__module__ not in _DATA_MODULES]
-        if not own or not all(_package(base) in self._packages or not _is_library(base) for base in own):
+        if not own or not all(_package(base) in self._packages or not is_library(base) for base in own):
             return self._seen[id(value)]
         is_service = depth > 1 and not _is_record(kind)
         slots = [name for base in own for name in vars(base).get("__slots__", ()) if hasattr(value, name)]
@@ -149,7 +150,8 @@ def _is_record(kind: type) -> bool:
     return is_dataclass(kind) or hasattr(kind, "model_construct") or name_of(kind) == "types:SimpleNamespace"
 
 
-def _is_library(kind: type) -> bool:
+def is_library(kind: type) -> bool:
+    """Return True for a class of Python, callboard or an installed package."""
     return name_of(kind) != "types:SimpleNamespace" and _is_installed(_package(kind), kind.__module__)
 
 
@@ -174,7 +176,7 @@ def changed_paths(before: Node, after: Node, path: KeyPath = ()) -> Iterator[Key
 def restore(root: Any, path: KeyPath, data: Any, *, in_place: bool) -> None:
     """Give the value at a path its stored state. With `in_place`, refill that collection. Raises NotRestorable."""
     try:
-        value = ABSENT if data == ABSENT.data else _decoded(data)
+        value = ABSENT if data == ABSENT.data else decoded(data)
         if in_place:
             target = reduce(_part, path, root)
             refill = getattr(target, "extend", None) or target.update
@@ -205,14 +207,15 @@ def _assign(owner: Any, key: Any, value: object) -> None:
         delattr(owner, key)
 
 
-def _decoded(data: Any) -> Any:
+def decoded(data: Any) -> Any:
+    """Return the value of a node's data. Raises NotRestorable."""
     if data.__class__ is not list:
         return data
     tag, first, *rest = data
     if tag in _COLLECTIONS:
-        return _COLLECTIONS[tag](map(_decoded, first))
+        return _COLLECTIONS[tag](map(decoded, first))
     if tag == "dict":
-        return {key: _decoded(item) for key, item in first}
+        return {key: decoded(item) for key, item in first}
     if tag == "timedelta":
         return timedelta(first, *rest)
     if tag in ("enum", "record"):
@@ -230,7 +233,7 @@ def _instance(name: str, state: Any) -> object:
         raise NotRestorable(f"the class {qualname} is not at the top level of an imported module")
     if Enum in kind.__mro__:
         return kind[state]
-    fields = {field: _decoded(item) for field, item in state.items() if not field.startswith("__")}
+    fields = {field: decoded(item) for field, item in state.items() if not field.startswith("__")}
     is_model = hasattr(kind, "model_construct")
     public = {field: fields.pop(field) for field in list(fields) if is_model and not field.startswith("_")}
     instance = kind.model_construct(**public) if is_model else kind.__new__(kind)

@@ -23,7 +23,14 @@ from callboard.core.checks import DELAY_MAX_S
 from callboard.core.durable import history_format
 from callboard.core.durable.attempt_records import NO_DETAILS, CallDetails
 from callboard.core.durable.job_warnings import MESSAGE_MAX, TOO_MANY, WARNINGS_MAX, JobWarning
-from callboard.core.durable.step_arguments import difference, is_numbered, pack_checksums
+from callboard.core.durable.step_arguments import (
+    describe_changed,
+    describe_other_details,
+    describe_other_item,
+    difference,
+    is_other_item,
+    pack_checksums,
+)
 from callboard.core.durable.steps import describe_duplicate, step_name
 from callboard.core.errors import (
     Asleep,
@@ -45,6 +52,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
     from concurrent.futures import Executor
 
+    from callboard.backends.durable.argument_changes import WatchedArguments
     from callboard.backends.durable.child_waits import Child
     from callboard.backends.durable.step_attempts import Attempt
     from callboard.backends.durable.stream_writer import StreamWriter
@@ -99,9 +107,10 @@ class DurableCall:
         key: Its name in the job's history.
         is_cleanup: True if it began as cleanup, after a stop.
         checksums: Those of its plain arguments.
-        values: The arguments of a step.
+        values: The arguments of a step, a child or a compensation.
         implicit: The names of those that the call does not show: a lambda's variables, and a method's object.
         mutated: The names of those that the step has changed.
+        changes: Those changes, encoded for a replay, or nothing.
         context: The context variables of the task that waits, for push hooks.
         details: What the record of its attempt says about it. An agent's step adds to them.
         handled_error: The error of a tool, if its library has made the step's result of it.
@@ -126,6 +135,7 @@ class DurableCall:
     values: Mapping[str, object] | None = field(default=None, repr=False)
     implicit: Collection[str] = ()
     mutated: Collection[str] = ()
+    changes: bytes = field(default=b"", repr=False)
     context: Context | None = None
     details: CallDetails = NO_DETAILS
     handled_error: Exception | None = field(default=None, repr=False)
@@ -188,6 +198,7 @@ class RunState:
         last_step: The last step that this run has finished, without nested ones and cleanup.
         unbound_children: The calls of children without a close policy that came before its first compensation.
         changed_by_steps: The arguments that a step has changed, by their ids.
+        watched: None until a step gets data that it can change.
         is_over: True once nothing more that the job sees is to be stored.
         misuse: The error with which the job fails permanently.
         has_unfit_arguments: True if the job's own arguments can't be read by its annotations.
@@ -218,6 +229,7 @@ class RunState:
         self.last_step = ""
         self.unbound_children: dict[str, Child] = {}
         self.changed_by_steps: dict[int, object] = {}
+        self.watched: WatchedArguments | None = None
         self.concurrent = False
         self.misuse: PermanentError | None = None
         self.has_unfit_arguments = False
@@ -336,9 +348,13 @@ class RunState:
         self.add_warning(code, name, f"{message} (with strict=True the job fails instead)")
 
     def report_divergence(self, code: WarningCode, name: str, message: str) -> None:
-        """Refuse a job whose replay differs from what is stored, and so would give a wrong result."""
-        del code, name
-        self.refuse(message)
+        """Refuse a job whose replay differs from what is stored, and so would give a wrong result.
+
+        Version 1 only warned, and went on. No new code could mend what it has stored since, so its jobs still do.
+        """
+        if not self.history.is_of_version_1:
+            self.refuse(message)
+        self.warn(code, name, message)
 
     def add_warning(self, code: WarningCode, name: str, message: str) -> None:
         """Log a warning, unless the job has it already. It is stored with the run's next write."""
@@ -386,32 +402,45 @@ class RunState:
         return call if call is not None and call.inner is not None and call.state is self else None
 
     def store_arguments(self, call: DurableCall) -> None:
-        """Add the checksums of a call's arguments to the history, and whether it is within a step."""
+        """Add the checksums of a call's arguments to the history, its changes, and whether it is within a step."""
         self.history.arguments.put(call.key, pack_checksums(call.checksums or {}, call.mutated))
+        if call.changes or self.history.changes.has(call.key):  # an earlier attempt may have stored others
+            self.history.changes.put(call.key, call.changes)
         if call.outer is not None:
             self.history.nested.put(call.name, b"+")
 
-    def check_arguments(self, call: DurableCall, *, is_approval: bool = False) -> None:
-        """Report a call that gets the stored outcome of one with other arguments, or an answer to other details."""
+    def check_arguments(
+        self, call: DurableCall, *, is_approval: bool = False, other_items: Collection[str] = ()
+    ) -> None:
+        """Report a call that gets the stored outcome of one with other arguments, or an answer to other details.
+
+        `other_items` names arguments that the step changes, and whose ids differ from those of the stored call.
+        """
         if call.checksums is None or (stored := self.history.arguments.get(call.key)) is None:
             return
-        changed, doubtful, has_other_names = difference(stored, call.checksums, call.values or {})
-        if changed:
-            is_fatal = is_approval or (is_numbered(call.name) and any(name not in call.implicit for name in changed))
-            self.report_arguments(call.name, _describe_changed(call.name, changed), is_fatal=is_fatal)
+        name, values = call.name, call.values or {}
+        changed, doubtful, has_other_names = difference(stored, call.checksums, values)
+        explicit = [one for one in (*changed, *other_items) if one not in call.implicit]
+        if changed and is_approval:
+            self.report_divergence("arguments_changed", name, describe_other_details(name, changed))
+        elif explicit and is_other_item(name, values, explicit):
+            is_step = ("step", name) in self.reached_calls
+            self.report_divergence("arguments_changed", name, describe_other_item(name, explicit, is_step=is_step))
+        elif changed:
+            self.report_arguments(name, describe_changed(name, changed))
         elif doubtful:
-            self.add_warning("arguments_changed", call.name, _describe_changed(call.name, doubtful))
+            self.add_warning("arguments_changed", name, describe_changed(name, doubtful))
         elif has_other_names:  # new code does this, and must not fail the jobs that sleep
             self.add_warning(
                 "arguments_changed",
-                call.name,
-                f"{call.name!r} is called with more or fewer arguments "
+                name,
+                f"{name!r} is called with more or fewer arguments "
                 "than in an earlier run, and keeps its stored outcome: to run it again, rename it",
             )
 
-    def report_arguments(self, name: str, message: str, *, is_fatal: bool) -> None:
-        """Warn of a changed argument. If it `is_fatal`, refuse a strict job."""
-        (self.warn if is_fatal else self.add_warning)("arguments_changed", name, message)
+    def report_arguments(self, name: str, message: str) -> None:
+        """Warn of a changed argument that is probably harmless."""
+        self.add_warning("arguments_changed", name, message)
 
     def was_retried_since(self, token: tuple[int, int]) -> bool:
         """Return True if the job has failed permanently in that run or later, so that an operator has retried it."""
@@ -602,14 +631,6 @@ def _threads_of(_pid: int) -> Executor:
     from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - async jobs only
 
     return ThreadPoolExecutor(_STORE_THREADS, "callboard-steps")
-
-
-def _describe_changed(name: str, arguments: list[str]) -> str:
-    return (
-        f"{name!r} is called with another value for argument {', '.join(arguments[:5])} than in an earlier run, so "
-        "its stored outcome is that of another call: name it after its item instead of an index, and take values "
-        "that change from a step"
-    )
 
 
 def is_unwinding() -> bool:

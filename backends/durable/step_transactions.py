@@ -57,8 +57,11 @@ class Transaction:
         is_stand_in: True if the store is that of a test or a replay, and so in no database.
     """
 
-    def __init__(self, call: DurableCall, encode: Callable[[object], bytes]) -> None:
-        """Refuse a store that can't take part."""
+    def __init__(
+        self, call: DurableCall, encode: Callable[[object], bytes], more: Callable[[], dict[str, bytes]]
+    ) -> None:
+        """Refuse a store that can't take part. `more` returns the entries that commit with the result."""
+        self._more = more
         self._call, self._encode, self._store = call, encode, cast("SqlStore", store_of_jobs())
         self._job_id, self._token = call.state.history.run
         self._result_id = f"{self._job_id} tx {sha256(call.name.encode(errors='replace')).hexdigest()[:32]}"
@@ -180,7 +183,8 @@ class Transaction:
                 raise self._conflict()
             if not self._has_lock:
                 return
-            self._claim(Put(STEP, self._result_id, pack_steps({name: self._result}, name), self._job_id), connection)
+            entries = pack_steps({**self._more(), name: self._result}, name)
+            self._claim(Put(STEP, self._result_id, entries, self._job_id), connection)
         except InvalidArgument as error:
             self._refuse_connection(error)
         # Pruning removes another run's lock and result. An old snapshot hides that from a read, but not from an insert.

@@ -21,6 +21,7 @@ from callboard.backends.durable.run_state import current_step
 from callboard.backends.durable.tool_context import tracker_of
 from callboard.core.checks import from_now
 from callboard.core.durable.approvals import Prompt
+from callboard.core.durable.step_arguments import checksums, is_record, pack_checksums, record_fields
 from callboard.core.errors import PayloadTooLarge, Unserialisable
 from callboard.core.execution.error_groups import parts_of
 from callboard.core.execution.retry_advice import attach_advice
@@ -106,14 +107,14 @@ class AgentRun:
         self.name = "agent" if self._outer is None else self._outer.name
 
     @asynccontextmanager
-    async def entered(self, agent: str, prompt: str, name: str | None) -> AsyncGenerator[AgentRun]:
-        """Take the given name, or that of the stored run with this prompt, and be the active run."""
+    async def entered(self, agent: str, prompt: str, name: str | None, deps: object) -> AsyncGenerator[AgentRun]:
+        """Take the given name, or that of the stored run with this prompt and context, and be the active run."""
         if not self._steps.history.is_read:
             await self._steps.with_retries_async(self._steps.history.read)
         self._agent = name or agent
         label = _short(("" if self._outer is None else f"{self._outer.name} ") + (name or agent))
         with self._steps.changed:  # threads may begin runs side by side
-            self.name = label if name else self._numbered(label, digest_of(prompt).encode())
+            self.name = label if name else self._numbered(label, digest_of(prompt).encode(), _checksums_of(deps))
             self._steps.claim(self.name)
         if self._outer is not None and (parent := active_run.get()) is not None:
             parent._delegating.update(call.name for call in (self._outer, *self._outer.outer_calls))  # noqa: SLF001 - same class
@@ -123,13 +124,24 @@ class AgentRun:
         finally:
             active_run.reset(mark)
 
-    def _numbered(self, label: str, digest: bytes) -> str:
-        history, skipped = self._steps.history, ""
+    def _numbered(self, label: str, digest: bytes, deps: bytes) -> str:
+        history, skipped, alike = self._steps.history, "", ""
         free = (name for number in itertools.count(1) if (name := f"{label}.{number}") not in self._steps.names)
         while (stored := history.prompts.get(name := next(free))) is not None:
-            if stored == digest:
+            if stored != digest:
+                skipped = skipped or name
+            elif history.deps.get(name) in (deps, None):  # version 1 has stored none
                 return name
-            skipped = skipped or name
+            else:
+                alike = alike or name
+        if alike:  # a context may well have a new token or time, and a new run would repeat the tools
+            self.add_warning(
+                "arguments_changed",
+                alike,
+                f"the agent run {alike!r} had the same prompt and other deps or context when this job last ran, and "
+                "keeps its stored answers: if it is for someone else, give each run a `run_name`",
+            )
+            return alike
         if skipped and self._outer is None:  # a step's next attempt may well ask something else
             self.refuse(
                 f"the agent run {skipped!r} had another prompt when this job last ran, so its stored answers "
@@ -137,6 +149,7 @@ class AgentRun:
                 f"({skipped!r} goes on with those answers)"
             )
         history.prompts.put(name, digest)
+        history.deps.put(name, deps)
         return name
 
     @property
@@ -317,6 +330,12 @@ class AgentRun:
         reply = self._job.reply(event)
         reason = "" if approved or reply is None else reply.reason
         return Verdict(approved, f"The tool call was denied: {reason}" if reason else None)
+
+
+def _checksums_of(deps: Any) -> bytes:
+    """Return what tells the contexts of runs apart: their plain fields, without clients and connections."""
+    fields: Any = record_fields(deps) if is_record(deps) else getattr(deps, "__dict__", None) or {"": deps}
+    return b"+" + pack_checksums(checksums(fields))
 
 
 def _prompt_of(call: ToolCall) -> Prompt:

@@ -20,6 +20,7 @@ from callboard.core.durable.history_format import last_calls
 from callboard.core.durable.sagas import stored_compensations
 from callboard.core.durable.sleepers import is_asleep
 from callboard.core.durable.steps import WaitKind
+from callboard.core.durable.taken_events import TakenEvents
 from callboard.core.errors import CodecError, InvalidArgument, TimeLimitExceeded
 from callboard.core.execution.outcome import QueueDefaults
 from callboard.core.execution.runs import EndKind
@@ -28,7 +29,7 @@ from callboard.core.kv.store import entries_by_id
 from callboard.core.lifecycle import HELD, LIVE, Event
 from callboard.core.records import JobState, Step, TakenJob, Token
 from callboard.core.registry import registry
-from callboard.core.storage.ids import EVENT_NAME, FLOW_NAME
+from callboard.core.storage.ids import EVENT_NAME, FLOW_NAME, flow_of
 from callboard.core.storage.job_states import in_parts
 from callboard.core.workflows.rerun import remembering
 from callboard.reads.selection import all_matches
@@ -163,20 +164,21 @@ class DeployCheck:
         self._store, self._left = store, left
         self._runs = Runs(self._on_event, lambda _token, _fields: None)
         self._warnings: list[Finding] = []
+        self._awaited: list[str] = []  # the events at which the last replay has ended
 
     def run(self, job_ids: Sequence[str], advance: Callable[[int], None]) -> None:
         """Check these jobs, and call `advance` with the number done since its last call. Store errors propagate."""
         for part in in_parts(job_ids, _JOBS_AT_ONCE):
             self._left.reset()
-            jobs = [job for job in self._store.records(part) if job.name not in (FLOW_NAME, EVENT_NAME)]
+            jobs, taken = [job for job in self._store.records(part) if job.name != FLOW_NAME], TakenEvents(self._store)
             try:
                 durable = set(remembering(self._store, part))
             except CodecError:  # each job's own read tells which one it is
                 durable = set(part)
             for job in jobs:
-                self.report.jobs += 1
+                self.report.jobs += job.name != EVENT_NAME
                 try:
-                    findings = self._check(with_open_body(self._store, job), has_history=job.id in durable)
+                    findings = self._findings(with_open_body(self._store, job), taken, has_history=job.id in durable)
                 except CodecError as error:
                     findings = [Finding("unreadable", error.message)]
                 for finding in findings:
@@ -221,6 +223,18 @@ class DeployCheck:
                 )
             elif isinstance(found, Finding):
                 findings.append(Finding("not_undone", f"its compensation {undo.name} can't run: {found.message}"))
+        return findings
+
+    def _findings(self, job: JobRecord, taken: TakenEvents, *, has_history: bool) -> list[Finding]:
+        if job.name == EVENT_NAME:  # it has no code of the app's
+            name = read_body(job.body).arguments.get("name", "")
+            return taken.findings(job.id, [name], may_wait_for_more=False) if job.state in LIVE else []
+        self._awaited = []
+        findings = self._check(job, has_history=has_history)
+        shares_events = has_history or flow_of(job.id) != job.id
+        is_strict = (definition := registry.find(job.name)) is not None and definition.strict  # it never shared any
+        if shares_events and job.state in LIVE and not is_strict:
+            findings += taken.findings(job.id, self._awaited, may_wait_for_more=True)
         return findings
 
     def _check(self, job: JobRecord, *, has_history: bool) -> list[Finding]:
@@ -282,6 +296,7 @@ class DeployCheck:
             asleep_in,
             has_other_wake_up,
         )
+        self._awaited = [call.name for call in replay.open_waits if call.primitive == "event"]
         return [*self._warnings, *findings_of(replay, self._is_accepted)]
 
 

@@ -140,9 +140,8 @@ class CheckedSteps(JobSteps):
         self.warn(code, name, message)
         super().report_divergence(code, name, message)
 
-    def report_arguments(self, name: str, message: str, *, is_fatal: bool) -> None:
+    def report_arguments(self, name: str, message: str) -> None:
         """See `RunState`. A test reports each changed argument."""
-        del is_fatal
         self.warn("arguments_changed", name, message)
 
     def report_push(self, repeat: Repeat, where: str) -> None:

@@ -18,6 +18,7 @@ _ATTEMPTS: Final = (history_format.TRIES, history_format.ATTEMPT)
 _NUMBERED: Final = (
     history_format.FAILED,
     history_format.ARGUMENTS,
+    history_format.CHANGES,
     history_format.ORDER,
     history_format.REGISTERED,
     history_format.WARNING,
@@ -180,7 +181,7 @@ class _Cut:
         name, key = _call_of(entry), entry.partition(" ")[2]
         if entry.startswith((history_format.ORDER + _TIMEOUT, history_format.DEADLINE)):
             return self._step is None or self._is_before(history_format.ORDER + key)
-        if entry.startswith(history_format.PROMPT):
+        if entry.startswith((history_format.PROMPT, history_format.DEPS)):
             return any(one.startswith(f"{name} ") for one in self.kept)
         # By a `wait_first` that it has not won.
         if entry.startswith(history_format.ASKED) and name not in self._calls.first:

@@ -31,7 +31,7 @@ def refund(order: int, euros: int) -> str:
     return "refunded"
 
 
-@callboard.job(serial="chat:{chat}", timeout=600, strict=True)
+@callboard.job(serial="chat:{chat}", timeout=600)
 async def answer(chat: str, text: str) -> str:  # noqa: ARG001 - the serial key uses it
     """Answer one message. A chat's messages are answered one by one, in order."""
     with chat_history() as history:

@@ -9,6 +9,7 @@ from durablekit import as_job
 
 import callboard
 from callboard import testing
+from callboard.backends.durable.job_steps import steps_of_run
 
 LOOK_UP, REFUND = ("look_up", {"order": 7}), ("refund", {"order": 7})
 
@@ -127,6 +128,22 @@ def test_runs_side_by_side_keep_their_answers_in_any_order(lab, scripted):
     lab.answer([True] * 3)
     assert lab.finish() == [["ada", "for ada"], ["ada", "for ada"], ["bob", "for bob"]]
     assert len(lab.did) == 9
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+def test_runs_with_one_prompt_are_told_apart_by_their_context(lab, scripted, is_known):
+    agent, names = scripted("answer"), []
+
+    async def job():
+        for customer in ["south" if is_known else "east"] if names else ["north", "south"]:
+            before = set(steps_of_run(callboard.current_job()).names)
+            await agent.run(deps={"customer": customer, "database": object()})
+            names.append(min(steps_of_run(callboard.current_job()).names - before))
+
+    lab.twice(job)
+    lab.finish()
+    assert (names, len(lab.did)) == (["support.1", "support.2", "support.2" if is_known else "support.1"], 2)
+    assert [one.code for one in lab.queue.job(lab.id).warnings] == ([] if is_known else ["arguments_changed"])
 
 
 def test_another_prompt_gets_stored_answers_only_by_name(lab, scripted):

@@ -57,8 +57,8 @@ class Scripted:
             ],
         )
 
-    async def run(self, prompt="go", **named):
-        return (await CallboardRunner.run(self.agent, prompt, **self.options, **named)).final_output
+    async def run(self, prompt="go", deps=None, **named):
+        return (await CallboardRunner.run(self.agent, prompt, context=deps, **self.options, **named)).final_output
 
     def run_sync(self, prompt="go"):
         return CallboardRunner.run_sync(self.agent, prompt, **self.options).final_output

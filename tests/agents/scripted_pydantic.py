@@ -67,8 +67,8 @@ class Scripted:
             tools=[*tools, *(Tool(tool, requires_approval=True) for tool in guarded)],
         )
 
-    async def run(self, prompt="go", **named):
-        return (await self.agent.run(prompt, metadata=named)).output
+    async def run(self, prompt="go", deps=None, **named):
+        return (await self.agent.run(prompt, deps=deps, metadata=named)).output
 
     def run_sync(self, prompt="go"):
         return self.agent.run_sync(prompt).output

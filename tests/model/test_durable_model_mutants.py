@@ -38,7 +38,7 @@ MUTANTS = {
     "stop: except Exception catches it": (stops, "as_stopped", lambda error: error),
     "refusal: the job is undone at once": (JobSteps, "owes_refusal", False),
     "refusal: the parent gets the failure": (workflows, "with_refused_as_waiting", lambda _, *found: found),
-    "replay: any changed argument is fatal": (run_state, "is_numbered", lambda _: True),
+    "replay: any changed argument is fatal": (run_state, "is_other_item", lambda *_: True),
     "stop: later steps still run": (stops, "stop_of", skip),
     "stop: the step still commits": (DurableCall, "check_running", skip),
     "stop: it uses no attempt": (StepCall, "_count_stop", skip),

@@ -148,8 +148,8 @@ def test_jobs_stored_by_a_release_end_rightly_without_warnings(commit, kind, was
     if commit != V1_0:
         assert [queue.query("taking", name, timeout=0) for name in ("first", "status")] == ["tea", "done"]
     assert visible_pieces(queue, "streaming") == ["first on old", "between", "second on new"]
-    # Their client differs, and releases store its checksum since 1.2.0.
-    changed = [] if commit in {V1_0, V1_1} else ["check 0", "check 1"]
+    # A bill changes its arguments, and a check's client differs. Releases record both since 1.2.0.
+    changed = [] if commit in {V1_0, V1_1} else ["bill 0", "check 0", "bill 1", "check 1"]
     assert [event["subject"] for event in node.events if event["event"] == "job.warning"] == changed
     assert [
         event

@@ -120,6 +120,25 @@ def test_committed_step_is_not_repeated(shop, error):
     assert shop.end() == (1, 1)
 
 
+def test_changes_to_arguments_commit_with_the_result(shop):
+    @contextmanager
+    def begin():
+        with shop.engine.begin() as db:
+            yield db
+        raise SystemExit
+
+    @callboard.step(transaction=begin)
+    def discount(db, order):
+        order["cents"] -= shop.book(db)
+
+    def checkout():
+        callboard.current_job().step("discount", discount, order := {"cents": 500})
+        return order["cents"]
+
+    shop.id = shop.queue.push(callboard.job(checkout, name=f"transactions.{next(_numbers)}", retry_after=0).bind())
+    assert shop.end() == (499, 1)
+
+
 @pytest.mark.ci
 @pytest.mark.commit("postgresql")
 @pytest.mark.parametrize("pruned", [False, True])

@@ -28,7 +28,6 @@ def test_the_source_gives_each_warning_as_its_row_says():
     assert set(REFUSING.findall(source)) == {code for code, rule in WARNINGS.items() if rule.refuses}
     # These rows have both cases in one cell.
     assert set(OTHERS.findall(source)) == {
-        "arguments_changed",
         "error_incomplete",
         *(code for code, rule in WARNINGS.items() if rule.warns),
     }

@@ -110,7 +110,7 @@ CALLS = {
     "SQLAlchemy mapping": lambda job, item: job.step("pay 0", ignore, sqlalchemy_row(item)._mapping),
     "SQLAlchemy model": lambda job, item: job.step("pay 0", ignore, loaded_customer(item)),
 }
-ONLY_WARN = {"lambda", "default", "async", "method", "changed record", "changed dict"}
+ONLY_WARN = {"lambda", "default", "async", "method", "changed record"}
 
 
 @pytest.mark.ci
@@ -126,7 +126,7 @@ def test_other_arguments_in_a_replay_are_reported(lab, call, strict):
     lab.start(pay_all, strict=strict)
     assert warnings_of(lab) == []
     unpaid.pop(0)
-    fails = strict and call not in ONLY_WARN
+    fails = call not in ONLY_WARN
     assert lab.work(5) == ["failed" if fails else "completed"]
     assert warnings_of(lab) == ([] if fails else [("arguments_changed", "pay 0")])
 
@@ -140,7 +140,7 @@ def test_other_arguments_in_a_replay_are_reported(lab, call, strict):
     ],
 )
 def test_changed_argument_fails_only_a_call_with_a_number_in_its_name(lab, name, outcome):
-    lab.start(lambda: [current_job().step(name, ignore, uuid.uuid4()), current_job().sleep("nap", 5)], strict=True)
+    lab.start(lambda: [current_job().step(name, ignore, uuid.uuid4()), current_job().sleep("nap", 5)])
     assert (lab.work(5), bool(warnings_of(lab))) == ([outcome], outcome == "completed")
 
 
@@ -189,7 +189,7 @@ def test_checksums_ignore_order_and_end_on_any_value():
 def test_warnings_are_bounded_and_report_the_cut(lab):
     def order():
         for number in range(30):
-            current_job().step(f"pay {number}", ignore, current_job().attempt)
+            current_job().step(f"pay {number}", ignore, f"attempt {current_job().attempt}")
         lab.do("mail", 2)
 
     lab.start(order)

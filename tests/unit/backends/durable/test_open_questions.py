@@ -136,11 +136,11 @@ def test_run_lists_its_question_again_after_a_sweep(lab):
     assert listed(lab) == ["ok"]
 
 
-def test_strict_job_does_not_use_an_answer_for_other_details(lab):
+def test_job_does_not_use_an_answer_for_other_details(lab):
     orders = iter((60, 61))
-    lab.start(lambda: refund(next(orders)), strict=True)
+    lab.start(lambda: refund(next(orders)))
     lab.send("ok")
-    with pytest.raises(callboard.JobFailed, match="another value for argument order"):
+    with pytest.raises(callboard.JobFailed, match="another value for order"):
         lab.finish()
 
 
