@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 P = ParamSpec("P")
-_OVERSHOOT_MAX: Final = 2.0
-"""A fraction up to this may come from a total that was estimated too low."""
+_FRACTION_MAX: Final = 1.000_001
+"""A sum of fractions may be a little over 1."""
 PROGRESS_MESSAGE_MAX: Final = 500
 """The maximum length of a progress message, in characters."""
 
@@ -48,6 +48,8 @@ class _Run(Protocol):
 
     @property
     def first_due_ms(self) -> int: ...
+    @property
+    def time_left_s(self) -> float: ...
 
 
 class JobContext(NamedTuple):
@@ -104,6 +106,24 @@ class JobContext(NamedTuple):
         from callboard.core.scheduling.schedule import tick_of  # noqa: PLC0415 - loads cronsim
 
         return tick_of(self.job_id) or datetime.fromtimestamp(cast("_Run", self.report).first_due_ms / 1000, UTC)
+
+    @property
+    def time_left_s(self) -> float:
+        """The seconds until this attempt times out, and 0 after that.
+
+        A job that returns after its timeout has timed out, so watch this to return a partial result before then.
+
+        Example:
+            >>> @callboard.job(timeout=60)
+            ... def crawl(pages: list[str]) -> list[str]:
+            ...     while pages and callboard.current_job().time_left_s > 10:
+            ...         print("fetching", pages.pop())
+            ...     return pages
+            >>> job_id = queue.push(crawl.bind(["home"]))
+            >>> _ = callboard.testing.drain(queue)
+            fetching home
+        """
+        return cast("_Run", self.report).time_left_s
 
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a function as a durable step: store its result, and reuse that on later attempts.
@@ -612,8 +632,8 @@ class JobContext(NamedTuple):
         """Report the job's progress, as often as you like. `queue.job` and `callboard job` show the latest report.
 
         Args:
-            fraction: The completed share, clamped to 0.0 to 1.0. The default, None, means unknown. A percentage or a
-                count gets the warning `progress_not_fraction`.
+            fraction: The completed share, from 0.0 to 1.0. The default, None, means unknown. So does a percentage or a
+                count, as in `progress(50)` or `progress(5, 100)`, whose numbers are shown as the message.
             message: A description, truncated to 500 characters.
 
         Raises:
@@ -629,8 +649,8 @@ class JobContext(NamedTuple):
             >>> queue.job(job_id).progress
             (1.0, 'page 3')
         """
-        fields = {"fraction": _fraction(fraction), "message": progress_message(str(message))}
-        self.report(fields | {"is_count": True} if _is_count(fraction, message) else fields)
+        share, text = _progress(fraction, message)
+        self.report({"fraction": share, "message": progress_message(text)})
 
 
 def _awaited_signal(timeout: float | timedelta | None) -> tuple[StopSignal | None, float | None]:
@@ -646,15 +666,15 @@ def progress_message(text: str) -> str:
     return storable(text[:PROGRESS_MESSAGE_MAX])[:PROGRESS_MESSAGE_MAX]
 
 
-def _is_count(fraction: float | None, message: object) -> bool:
-    """Return True for `progress(50)` and `progress(1, 100)`."""
-    return fraction is not None and (fraction > _OVERSHOOT_MAX or (type(fraction) is int and type(message) is int))
-
-
-def _fraction(value: object) -> float | None:
-    if value is None:
-        return None
-    value = plain_number(value)
-    if isinstance(value, bool) or not isinstance(value, (int, float)) or value != value:  # noqa: PLR0124 - NaN
-        raise InvalidArgument(f"progress takes a fraction from 0.0 to 1.0, not {value!r}")
-    return float(min(max(value, 0.0), 1.0))
+def _progress(fraction: object, message: object) -> tuple[float | None, str]:
+    """Return the share and the text to show for the arguments of `progress`."""
+    if fraction is None:
+        return None, str(message)
+    number, total = plain_number(fraction), plain_number(message)
+    if isinstance(number, bool) or not isinstance(number, (int, float)) or number != number:  # noqa: PLR0124 - NaN
+        raise InvalidArgument(f"progress takes a fraction from 0.0 to 1.0, not {number!r}")
+    if type(number) is int and type(total) is int:
+        return None, f"{number} of {total}"
+    if number > _FRACTION_MAX:
+        return None, str(message) or str(number)
+    return float(min(max(number, 0.0), 1.0)), str(message)

@@ -328,4 +328,7 @@ class Throttled(Snooze):
 
 
 class TimeLimitExceeded(QueueError):
-    """Raised in a job that has reached its timeout. If it keeps running, its process is killed after a grace period."""
+    """Raised in a job that has reached its timeout. The attempt has then timed out, even if the job catches this.
+
+    If it keeps running, its process is killed after a grace period.
+    """

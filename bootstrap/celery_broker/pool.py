@@ -76,11 +76,12 @@ class TaskJob(Job, abstract=True):
     def handle(self) -> Any:
         """Run the task. Return a remark if it has ended with neither a result nor an unexpected error."""
         context = self.context
+        run = run_parts(context).run
+        run.may_catch_timeout = True  # Celery has then stored its success, and sent its callbacks
         if self.more is not None:
             return run_native_job()
         message = self._message(context)
         fence = Fence(context.job_id, context.token, context.at_most_once, boot_ns() / NS + RECHECK_S)
-        run = run_parts(context).run
 
         def interrupts(error: Exception) -> bool:
             run.wait_for_sigterm(error)

@@ -75,7 +75,6 @@ class Run:
     unawaited: bool = False
     progressed: bool = False
     has_thread: bool = False
-    is_durable: bool = False
     error_class: str = ""  # of the error that has ended it
 
 
@@ -323,8 +322,7 @@ class Model:
     def execute(self, job):
         """Run a job until it has ended, or waits as the slow child of a race."""
         while job.state == "live":
-            job.run = run = Run(dict(self.state), is_durable=self.program.serial and "/" not in job.label)
-            run.is_durable |= bool(job.code.compensate_on)
+            job.run = run = Run(dict(self.state))
             self.after([job.label + STOPPED], job.label)
             try:
                 outcome = self.run_once(job, run)
@@ -428,7 +426,7 @@ class Model:
         run.has_returned = True
         if run.refused or (run.unawaited and not run.stop):  # W2
             self.refuse(job)
-        if run.stop and run.is_durable:  # S1
+        if run.stop:  # S1
             raise Stop
 
     def settle(self, job, *, even_if_completed=False):
@@ -461,7 +459,7 @@ class Model:
         for statement in statements:
             name = statement.name + suffix
             if self.program.publishes:
-                job.run.published, job.run.is_durable = [name, *job.run.seen], True
+                job.run.published = [name, *job.run.seen]
             pause = Point(job.label, "asleep before", name)
             if self.program.actions_at(pause):
                 self.sleep(job, f"pause {name}", pause.phase, name, ("wake", *OPERATIONS))
@@ -469,7 +467,6 @@ class Model:
                 self.points.setdefault(pause, self.determined(job, pause.phase, ("wake", *OPERATIONS)))
                 self.restarts += [("rerun", pause)] * self.may_restart("rerun", job, pause)
             self.point(job, "before", name)
-            job.run.is_durable |= isinstance(statement, programs.Emit | programs.Miswritten)
             if hasattr(statement, "body"):
                 self.compound(job, statement, suffix)
             elif (value := STATEMENTS[type(statement)](self, job, statement, name)) is not None:
@@ -516,7 +513,6 @@ class Model:
 
     def begin_call(self, job, name):
         run = job.run
-        run.is_durable = True
         if run.stop and not run.cleanups and not run.refused and name not in run.names:  # S2
             raise Stop
         if run.refused or job.undone or (run.unawaited and not run.stop) or name in run.names:

@@ -44,22 +44,22 @@ async def _encode_async(run: Run, steps: DurableRun, value: object) -> bytes | N
     return run.result
 
 
-def _steps_to_complete(run: Run) -> DurableRun | None:
-    steps = run.steps()
-    if run.stopped is not None:
-        if steps is not None or run.is_cancelled or run.is_strict:
-            raise run.stopped
-        # Programs catch the timeout of a plain job to return what they have so far.
-        run.log_event(
-            "job.warning",
-            {
-                "code": "timeout_ignored",
-                "subject": run.definition.name,
-                "message": (
-                    "the job went on after its timeout, and counts as completed (with strict=True it times out)"
-                ),
-            },
+def raise_if_stopped(run: Run) -> None:
+    """Raise the stop of a run whose code has caught it and returned, since that may have left work out."""
+    if (stopped := run.stopped) is None:
+        return
+    if run.steps() is not None or run.is_cancelled:
+        raise stopped
+    if not run.may_catch_timeout:
+        raise TimeLimitExceeded(
+            f"{stopped}; it caught that and returned, so its work may be incomplete: to return a partial result, "
+            "do so before current_job().time_left_s runs out"
         )
+
+
+def _steps_to_complete(run: Run) -> DurableRun | None:
+    raise_if_stopped(run)  # a hook may have caught it
+    steps = run.steps()
     if steps is None:
         return None
     steps.check_going()

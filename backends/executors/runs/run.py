@@ -60,6 +60,7 @@ class Run(Execution):
         is_cancelled: True if the stop was a cancel.
         extra_s: The time that steps with a longer timeout have added to a default time limit.
         within_hooks: True if the caller runs hooks around `call`, and calls `complete` after them.
+        clock_offset_ns: How far the clock of `started_ns` is ahead of the boot clock, as a test's may be.
     """
 
     batch: Batch
@@ -75,6 +76,7 @@ class Run(Execution):
     has_logged = False
     unreadable: InvalidArgument | None = None
     within_hooks = False
+    clock_offset_ns = 0
     _first_due_ms = 0
     is_cancelled = False
     why_result_lost = ""
@@ -112,8 +114,6 @@ class Run(Execution):
 
         def report(fields: dict[str, Any]) -> None:
             self.reported = True
-            if fields.pop("is_count", False):
-                batch.runs.warn_of_count(job.name, token)
             batch.runs.progress(token, fields)
 
         context = JobContext(
@@ -200,6 +200,11 @@ class Run(Execution):
     def is_overdue(self) -> bool:
         return boot_ns() - self.started_ns >= (self.batch.timeout_s + self.extra_s) * NS
 
+    @property
+    def time_left_s(self) -> float:
+        spent_s = (boot_ns() + self.clock_offset_ns - self.started_ns) / NS
+        return max(self.batch.timeout_s + self.extra_s - spent_s, 0.0)
+
     def is_timeout_free(self) -> bool:
         if self.batch_caller is None or self.job.at_most_once or self.is_cancelled or not self.is_overdue:
             return False
@@ -240,8 +245,7 @@ class Run(Execution):
         wait_s = self._seen_programs().wait_s(error)
         if not (wait_s and self._may_interrupt(error)):
             return 0.0
-        left_s = self.batch.timeout_s + self.extra_s - (boot_ns() - self.started_ns) / NS
-        return min(wait_s, left_s / 2)  # the error must not turn into a timeout
+        return min(wait_s, self.time_left_s / 2)  # the error must not turn into a timeout
 
     def wait_for_sigterm(self, error: BaseException) -> None:
         if wait_s := self._sigterm_wait_s(error):
@@ -399,15 +403,10 @@ class Runs:
         self.progress = progress
         self.process = os.getpid()
         self.children_usage, self.usage_until_ns = children_usage(), 0
-        self._warned_of_count: set[str] = set()
-
-    def warn_of_count(self, name: str, token: Token) -> None:
-        """Log that a job gives `progress` a count or a percentage, once for each name."""
-        if name not in self._warned_of_count:
-            self._warned_of_count.add(name)
-            message = "progress takes a fraction, and shows 1 or more as 100 %: write progress(done / total)"
-            self.log_event("job.warning", token, {"code": "progress_not_fraction", "subject": name, "message": message})
 
     def begin(self, job: TakenJob, started_ns: int, timeout_s: float) -> Run | Ending:
-        """Prepare a single job, as `Batch.begin` does."""
-        return Batch(self, job, 0, timeout_s).begin(0, job.body, started_ns)
+        """Prepare a single job, as `Batch.begin` does. `started_ns` may be of any clock."""
+        run = Batch(self, job, 0, timeout_s).begin(0, job.body, started_ns)
+        if isinstance(run, Run):
+            run.clock_offset_ns = started_ns - boot_ns()
+        return run

@@ -295,7 +295,7 @@ class AsyncProcess(WorkerProcess):
             return ending
         if self.forked:  # saves a call
             self.leave_if_forked(None)
-        return None
+        return Ending(EndKind.DISPLACED) if slot.displaced else None  # it has caught its cancel, and returned
 
     def _in_thread(self, slot: Slot, index: int, run: Run, context: Context) -> Any:
         """Run a synchronous job. Return its awaitable, its Ending if it raised, or None."""

@@ -108,6 +108,14 @@ def soft():
         return "cleaned up"
 
 
+@app.task(name="partial", time_limit=1)
+def partial():
+    try:
+        hold("partial")
+    except Exception:  # noqa: BLE001 - on threads, the hard limit is an ordinary exception
+        return "so far"
+
+
 @app.task(name="deaf", time_limit=1)
 def deaf():
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())

@@ -134,6 +134,9 @@ def test_the_apps_own_backend_on_threads(shop):
         shop.release("early")
         assert shop.outcome(running) == "early"
         assert shop("outcome(late.apply_async(['hard'], time_limit=1))") == "TimeLimitExceeded"
+        caught = shop("partial.delay()")
+        assert shop.outcome(caught) == "so far"
+        shop.wait_state(caught, "completed")
 
 
 def test_worker_ready_is_sent_once_where_processes_are_spawned(shop):

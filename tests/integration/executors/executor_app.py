@@ -359,6 +359,27 @@ def hangs(path, how):
 
 
 @job
+def skips_errors(path):
+    try:
+        time.sleep(1_000)
+    except Exception as error:  # noqa: BLE001 - that is the misdeed
+        append_line(path, type(error).__name__)
+
+
+@callboard.job(name="skips_errors_strictly", strict=True)
+def skips_errors_strictly(path):
+    skips_errors(path)
+
+
+@job
+def works_until(left_s):
+    first_s = current_job().time_left_s
+    while current_job().time_left_s > left_s:
+        time.sleep(0.01)
+    return [first_s, current_job().time_left_s]
+
+
+@job
 async def hangs_async(path, how):
     try:
         if how == "blocks":

@@ -38,7 +38,7 @@ def overruns():
     try:
         time.sleep(600)
     except callboard.TimeLimitExceeded:
-        return "stopped"
+        raise callboard.PermanentError("stopped") from None
 """
 FLAGS = (
     *("--queue=default:2", "--queue=model:4", "--queue=hooks=1,api=1:300"),
@@ -73,7 +73,9 @@ def test_each_pool_has_its_executor_and_its_hooks(place, method):
 @pytest.mark.slow
 def test_each_pool_stops_an_overrun_in_its_own_way(place):
     with place.node(*FLAGS):
-        assert [result_in(place, queue, "overruns") for queue in EXPECTED] == ["stopped"] * 3
+        for queue in EXPECTED:
+            with pytest.raises(callboard.JobFailed, match="stopped"):
+                result_in(place, queue, "overruns")
 
 
 @pytest.mark.slow

@@ -12,6 +12,7 @@ from kit import eventually
 from callboard.backends.executors.hosts.io_loop import IoLoop
 from callboard.backends.executors.shared_memory import RECEIVED
 from callboard.backends.system import SOFT_SIGNAL
+from callboard.core.execution.result import decode_result
 from callboard.core.execution.runs import EndKind
 
 KINDS = ["process", "thread", "asyncio"]
@@ -63,9 +64,23 @@ def test_an_async_job_that_overruns_is_cancelled(rig, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["hangs", "hangs_async"])
-def test_a_job_that_takes_the_hint_and_finishes_has_completed(rig, tmp_path, name):
+def test_a_job_that_catches_its_timeout_and_returns_has_timed_out(rig, tmp_path, name):
     end = rig.run(name, path=str(tmp_path / "seen"), how="finishes", timeout_s=0.2)
-    assert end.kind == EndKind.COMPLETED
+    assert (end.kind, end.error.kind, end.permanent) == (EndKind.TIMED_OUT, "Timeout", False)
+    assert "timeout of 0.2 s; it caught that and returned" in end.error.message
+    assert len(lines(tmp_path / "seen")) == 1, "its handler has run"
+
+
+@pytest.mark.parametrize("name", ["skips_errors", "skips_errors_strictly"])
+def test_a_timeout_reaches_a_handler_of_any_exception(rig, tmp_path, name):
+    assert rig.run(name, path=str(tmp_path / "seen"), timeout_s=0.2).kind == EndKind.TIMED_OUT
+    assert lines(tmp_path / "seen") == ["TimeLimitExceeded"]
+
+
+def test_a_job_that_watches_its_time_returns_a_partial_result(rig):
+    first_s, last_s = decode_result(rig.run("works_until", left_s=59.8, timeout_s=60).result)
+    assert 0 < last_s <= min(first_s, 59.8)
+    assert first_s <= 60
 
 
 @pytest.mark.parametrize("name", ["hangs", "hangs_async"])
@@ -149,9 +164,10 @@ def test_neighbours_that_can_not_go_on_are_not_kept_waiting_for_their_grace(kind
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "how"), [("stands_still_async", {}), ("hangs_async", {"how": "blocks"})])
 def test_a_job_that_blocks_the_loop_of_others_ends_and_they_go_on(name, how, tmp_path):
-    with running("asyncio", slots=3, app=(ODD_APP,), kill_grace_s=0.2, replace_grace_s=600.0) as rig:
+    with running("asyncio", slots=4, app=(ODD_APP,), kill_grace_s=0.2, replace_grace_s=600.0) as rig:
         started, go = tmp_path / "started", tmp_path / "go"
         other = rig.start("gate_async", path=str(go), started=str(started))
+        catching = rig.start("hangs_async", path=str(tmp_path / "caught"), how="finishes", timeout_s=1.0)
         hurried = rig.start("gate_async", path=str(go), started=str(started), timeout_s=1.0)
         eventually(lambda: len(pids(started)) == 2, 10, "the others run")
         if how:
@@ -161,6 +177,7 @@ def test_a_job_that_blocks_the_loop_of_others_ends_and_they_go_on(name, how, tmp
         assert end.kind == EndKind.TIMED_OUT
         assert end.error.message == "the job blocked the event loop that it shares with others"
         assert rig.end(hurried).kind == EndKind.DISPLACED  # its time was another's
+        assert rig.end(catching).kind == EndKind.DISPLACED
         go.touch()
         assert rig.end(other).kind == EndKind.COMPLETED
         assert not rig.recorder.of("child.killed")

@@ -168,11 +168,6 @@ def test_a_node_names_its_apps_unserved_queues(place):
     assert not named(second.events, "node.app_unserved")
 
 
-@pytest.mark.parametrize(
-    ("executor", "given", "warnings"),
-    [("process", [50], 1), ("thread", [5, 100], 1), ("asyncio", [1, 100], 1), ("process", [1.01, "done"], 0)],
-)
-def test_progress_as_a_count_warns_once(place, executor, given, warnings):
-    job_id, events = run(place, "counts", "--executor", executor, arguments={"given": given})
-    assert [one["code"] for one in named(events, "job.warning")] == ["progress_not_fraction"] * warnings
-    assert place.client.queue.job(job_id).progress[0] == 1.0
+def test_progress_as_a_count_is_stored_without_a_fraction(place):
+    job_id, _ = run(place, "counts", arguments={"given": [5, 100]})
+    assert place.client.queue.job(job_id).progress == (None, "5 of 100")

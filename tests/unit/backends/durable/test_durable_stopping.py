@@ -378,6 +378,38 @@ def test_hook_cannot_swallow_a_stop(lab, monkeypatch):
     assert lab.start(lambda: current_job().step("poll", fail, Snooze(9))) == ["snoozed"]
 
 
+def test_hook_cannot_swallow_the_timeout_of_a_plain_job(lab, monkeypatch):
+    monkeypatch.setattr(hooks, "around", [lambda _job: suppress(Exception)])
+    assert lab.start(time_out, max_attempts=1) == ["failed"]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_hook_rolls_back_a_plain_job_that_has_swallowed_its_timeout(lab, monkeypatch, is_async):
+    @contextmanager
+    def transaction(_job):
+        try:
+            yield
+        except TimeLimitExceeded:
+            lab.do("rollback")
+            raise
+        lab.do("commit")
+
+    def mail():
+        with suppress(Exception):
+            time_out()
+
+    async def amail():
+        mail()
+
+    monkeypatch.setattr(hooks, "around", [transaction])
+    assert (lab.start(amail if is_async else mail, max_attempts=1), lab.did) == (["failed"], ["rollback"])
+
+
+def test_time_left_counts_from_the_start_on_a_test_s_clock_too(lab):
+    lab.start(lambda: lab.do(current_job().time_left_s), timeout=1_000)
+    assert 900 < lab.did[0] <= 1_000
+
+
 def test_handler_that_raises_its_error_by_name_is_cleanup(lab):
     def order():
         try:

@@ -320,12 +320,25 @@ def test_pushed_job_has_every_option_of_push_and_class():
     assert read_body(new.body).options["tags"] == ("mine",)
 
 
-@pytest.mark.parametrize(("given", "reported"), [(None, None), (0.25, 0.25), (2, 1.0), (-1.0, 0.0)])
+@pytest.mark.parametrize(
+    ("given", "reported"),
+    [(None, None), (0.25, 0.25), (1, 1.0), (1.0000000000000002, 1.0), (2, None), (1.01, None), (-1.0, 0.0)],
+)
 def test_progress_is_a_fraction_and_words(given, reported):
     messages = []
     context = JobContext("id", Token(1, 1), "n", "q", 1, 0, 1.0, 1.0, {}, messages.append)
     context.progress(given, "x" * 600)
     assert messages == [{"fraction": reported, "message": "x" * 500}]
+
+
+@pytest.mark.parametrize(
+    ("given", "fraction", "message"),
+    [((50,), None, "50"), ((5, 100), None, "5 of 100"), ((1, 100), None, "1 of 100"), ((0.5, 7), 0.5, "7")],
+)
+def test_progress_shows_a_count_as_words_and_not_as_finished(given, fraction, message):
+    messages = []
+    JobContext("id", Token(1, 1), "n", "q", 1, 0, 1.0, 1.0, {}, messages.append).progress(*given)
+    assert messages == [{"fraction": fraction, "message": message}]
 
 
 @pytest.mark.parametrize("bad", ["half", float("nan"), True, [1]])
