@@ -219,13 +219,13 @@ def test_step_that_swallows_the_timeout_has_no_outcome(lab, answer):
     assert (lab.start(order), lab.finish()) == (["retried", "completed"], "paid")
 
 
-@pytest.mark.parametrize(("strict", "outcome"), [(False, "completed"), (True, "failed")])
-def test_plain_job_may_catch_its_timeout_unless_strict(lab, strict, outcome):
+@pytest.mark.parametrize("strict", [False, True])
+def test_plain_job_that_catches_its_timeout_has_timed_out(lab, strict):
     def search():
         with suppress(TimeLimitExceeded):
             time_out()
 
-    assert lab.start(search, strict=strict, max_attempts=1) == [outcome]
+    assert lab.start(search, strict=strict, max_attempts=1) == ["failed"]
 
 
 @pytest.mark.parametrize("attempts", [1, 3])
