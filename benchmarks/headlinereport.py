@@ -113,7 +113,7 @@ Versions: {versions}.
 
 ## Measured separately
 
-`make bench` does not renew these. They are of version 1.5.0 (commit 85691010), on the same machine.
+`make bench` does not renew these. Unless noted, they are of version 1.5.0 (commit 85691010), on the same machine.
 
 **Batched functions.** 320 concurrent requests each push a job and await it. The job embeds 8 to 12 words with
 all-MiniLM-L6-v2 (ONNX, one thread). Medians and ranges of five turns, by `benchmarks/batching.py --turns 5`. The model
@@ -132,6 +132,18 @@ sum of `Pss` in `/proc/PID/smaps_rollup` after eight small jobs on SQLite, and t
 **What a limit delivers.** With free slots, spare CPU and jobs of 100 ms on PostgreSQL, a key uses 99 % of its rate,
 and 98 % of a limit of 3 or 20. A limit of 1 is unused for about 6 ms after each job, and delivers 94 %. Each was
 measured once, by `make day ARGS="rate limit1 limit3 limit20"`, and is within two points of that on three nodes.
+
+**Cron entries.** Of version 2.0.0.dev0, by `benchmarks/cron_entries.py 1000 100000` on SQLite. Each cell has the
+thread's CPU time and the SQL statements, as medians of nine calls on a busy machine with two cores. An idle leader
+checks every ten seconds.
+
+| | 1,000 entries | 100,000 entries |
+|---|---|---|
+| an idle leader's check | 0.7 ms, 13 | 1.0 ms, 13 |
+| a check with one tick | 3.6 ms, 38 | 3.5 ms, 38 |
+| reading a page of 100 | 4.0 ms, 15 | 3.8 ms, 15 |
+| `put` | 2.9 ms, 23 | 2.6 ms, 23 |
+| indexing entries of 1.5.0, once (one call) | 59 ms | 8.1 s |
 """
 
 

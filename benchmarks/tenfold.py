@@ -23,8 +23,10 @@ from callboard.config.settings import NodeSettings
 from callboard.config.stores import open_store
 from callboard.core.config import PoolConfig
 from callboard.core.records import NewJob, QueueShare, ScheduleRow, TermClaim
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.cron_ticks import fire_ticks
 from callboard.core.scheduling.schedule import due, ticks_of
-from callboard.core.scheduling.stored_cron import fire_ticks, read_schedules, sync_schedules
+from callboard.core.scheduling.stored_cron import sync_schedules
 from callboard.runtime.handle import ProcessNode
 
 if TYPE_CHECKING:

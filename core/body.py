@@ -320,6 +320,12 @@ def with_tags(body: bytes, tags: Sequence[str]) -> bytes:
     return encode({**unpackb(body), "t": list(tags)}, what="a job with its parent's tags", flat=True)
 
 
+def with_options(body: bytes, options: JobOptions) -> bytes:
+    """Return a valid body with these options in place of those that it carries. Raises PayloadTooLarge."""
+    kept = {key: value for key, value in unpackb(body).items() if key not in _OPTIONS and key not in {"L", "P"}}
+    return encode({**kept, **carried(options)}, what="a job with its options", flat=True)
+
+
 def as_fork(body: bytes) -> bytes:
     """Return a valid body with the flag of a fork. Raises PayloadTooLarge."""
     return encode({**unpackb(body), "f": True}, what="a fork", flat=True)

@@ -14,7 +14,7 @@ import pytest
 
 from callboard.backends.executors.hosts.linux import processes
 from callboard.core.records import Tick
-from callboard.core.scheduling.stored_cron import fire_ticks
+from callboard.core.scheduling.cron_ticks import fire_ticks
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -82,7 +82,7 @@ def fire_tick(
     store: JobStore, epoch: Epoch, schedule: str, last_tick_ms: int, tick_ms: int, jobs: Iterable[NewJob]
 ) -> bool:
     """One tick alone."""
-    return fire_ticks(store, epoch, [Tick(schedule, last_tick_ms, tick_ms, tuple(jobs))])[0]
+    return bool(fire_ticks(store, epoch, [Tick(schedule, last_tick_ms, tick_ms, tuple(jobs))])[0])
 
 
 def in_child(operation: Callable[[], object]) -> None:

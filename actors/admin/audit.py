@@ -31,7 +31,7 @@ from callboard.core.messages import (
 from callboard.core.monitoring.changes import SAVED, Changed, record
 from callboard.core.records import CancelResult
 from callboard.core.scheduling import opening_hours
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:

@@ -52,8 +52,9 @@ from callboard.core.messages import (
 from callboard.core.messages.commands import RECONCILED
 from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
 from callboard.core.scheduling import debounce, opening_hours
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.scheduling.schedule import pushed_jobs
-from callboard.core.scheduling.stored_cron import read_schedules, remove_schedule, set_schedule_paused
+from callboard.core.scheduling.stored_cron import record_manual_run, remove_schedule, set_schedule_paused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -309,6 +310,7 @@ def _execute_on_entry(store: JobStore, message: Message) -> Done:
 def _run_entry(store: JobStore, name: str, job_id: str) -> Done:
     stored_id = push_jobs(store, pushed_jobs(_entry(store, name), job_id)).ids[0]
     if stored_id == job_id:
+        record_manual_run(store, name, job_id)
         return Done(1)
     return Done(0, f"nothing was pushed: job {stored_id} holds the unique key of the cron entry {name!r}", stored_id)
 

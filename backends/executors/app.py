@@ -18,42 +18,34 @@ IMPORTING: Final = threading.Event()
 """Set while this process imports the app: a node that the app starts then would import it again, and so on."""
 
 
-def import_app(app: Sequence[str], path: Sequence[str]) -> list[str]:
+def import_app(app: Sequence[str], path: Sequence[str]) -> None:
     """Import modules, and scripts whose path ends in .py; whatever they raise is raised.
 
     Args:
         app: "package.module", "package.*.module" or "path/to/script.py".
         path: Folders to look in behind the working directory and this interpreter's own.
 
-    Returns:
-        A warning for each pattern that matches nothing.
+    Raises:
+        ImportError: A pattern matches nothing.
     """
     here = os.getcwd()  # noqa: PTH109 - pathlib is a tenth of what a fork server imports, and needed for scripts alone
     if here not in sys.path:
         sys.path.insert(0, here)
     sys.path.extend(folder for folder in path if folder and folder not in sys.path)
-    warnings: list[str] = []
     IMPORTING.set()
     try:
         for number, name in enumerate(app):
             if name.endswith(".py"):
                 _run_script(name, SCRIPT_NAME if number == 0 else f"{SCRIPT_NAME}{number + 1}")
                 continue
-            modules = modules_of(name)
-            if not modules:
-                warnings.append(
-                    f"no module matches the app's pattern {name!r}: check its spelling and the working directory; "
-                    "a * stands for one part of a name"
-                )
-            for module in modules:
+            for module in modules_of(name):
                 importlib.import_module(module)
     finally:
         IMPORTING.clear()
-    return warnings
 
 
 def modules_of(name: str) -> list[str]:
-    """Return the modules that match a pattern, or else the name itself. Raises ImportError for a malformed pattern."""
+    """Return the modules that match a pattern, or else the name itself. Raises ImportError, also if none does."""
     if "*" not in name or name.endswith(".py"):
         return [name]
     from callboard.backends.executors.app_patterns import matching_modules  # noqa: PLC0415 - only needed for patterns

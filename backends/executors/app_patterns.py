@@ -1,10 +1,11 @@
-"""Patterns for an app's modules, such as `shop.*.jobs`. Matches are found in the folders, without an import."""
+"""Patterns for an app's modules, such as `shop.*.jobs`. Only the packages before the first `*` are imported."""
 
 from __future__ import annotations
 
 import pkgutil
 from fnmatch import fnmatchcase
-from importlib.util import find_spec
+from importlib import import_module
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,15 +19,20 @@ def matching_modules(pattern: str) -> list[str]:
     A first part with a `*` is looked for only in the working directory, so that no installed package matches by chance.
 
     Raises:
-        ImportError: The pattern has `**`.
+        ImportError: The pattern has `**`, or matches nothing.
     """
     if "**" in pattern:
         raise ImportError(f"the pattern {pattern!r} has **: write one * for each level, as in 'shop.*.*.jobs'")
     parts = pattern.split(".")
-    if parts[0].isidentifier() and (spec := find_spec(parts[0])) is not None:
-        inside = [Path(folder) for folder in spec.submodule_search_locations or ()]
-        return [f"{parts[0]}.{name}" for name in _matches(inside, parts[1:])]
-    return list(_matches([Path.cwd()], parts))
+    fixed = list(takewhile(str.isidentifier, parts))
+    package = ".".join(fixed)
+    folders = [Path(folder) for folder in getattr(import_module(package), "__path__", ())] if fixed else [Path.cwd()]
+    if names := [".".join((*fixed, name)) for name in _matches(folders, parts[len(fixed) :])]:
+        return names
+    raise ModuleNotFoundError(
+        f"no module matches the pattern {pattern!r}: check its spelling and the working directory; "
+        "a * stands for one part of a name"
+    )
 
 
 def _matches(folders: Sequence[Path], parts: Sequence[str]) -> Iterator[str]:

@@ -19,7 +19,7 @@ from callboard.core.definitions.key_scopes import (
 )
 from callboard.core.grants import matches
 from callboard.core.registry import registry
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import declared_schedules
 from callboard.core.storage.ids import CHILD
 from callboard.core.storage.unique_keys import bare_key
 from callboard.pushes.job_template import SCOPE_HEADER, Debounced
@@ -49,7 +49,7 @@ def check_id(store: JobStore, token: ApiToken, job_id: str) -> None:
         cause = f"this token may only choose ids like {', '.join(token.ids)}"
     elif _RESERVED_ID.match(job_id) and store.job(job_id) is None:  # to repeat a push takes no id away
         cause = "callboard gives ids of this form to its own jobs"
-    elif _UUID_5.fullmatch(job_id) and any(row.job.name.startswith("beat:") for row in read_schedules(store)):
+    elif _UUID_5.fullmatch(job_id) and any(row.job.name.startswith("beat:") for row in declared_schedules(store)):
         cause = "the tasks of this store's Celery beat entries have UUIDs of version 5 as their ids"
     else:
         return

@@ -11,7 +11,8 @@ from callboard.celery_broker.native_tasks import runs_native_tasks
 from callboard.core.body import read_body
 from callboard.core.celery_broker.names import ADMIN_JOB
 from callboard.core.definitions.ownership import APP_PREFIX
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, remove_schedule
+from callboard.core.scheduling.cron_reads import declared_schedules
+from callboard.core.scheduling.stored_cron import put_schedule, remove_schedule
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
@@ -24,7 +25,7 @@ _BEAT_MODULES: Final = ("callboard.celery.beat", "")
 
 def remove_beat_entries(app: Any, store: JobStore) -> None:
     """Remove the entries that Celery's beat takes over, and all others once no node is left that runs them."""
-    rows = [row for row in read_schedules(store) if _is_of_beat(row)]
+    rows = [row for row in declared_schedules(store) if _is_of_beat(row)]
     if rows and any(map(runs_native_tasks, store.sessions())):
         # An entry's name was cut and cleaned for its job, and then has a suffix of 6 digits.
         own = {"beat:" + re.sub(r"[^A-Za-z0-9_.:@/+-]+", "_", str(name))[:100] for name in app.conf.beat_schedule}
@@ -43,7 +44,7 @@ def move_admin_entries(app: Any, store: JobStore) -> None:
     """Give the queue `celery` to the entries of this app's tasks that are stored with `default` in its place."""
     if app.conf.task_default_queue != "celery":
         return
-    for row in read_schedules(store):
+    for row in declared_schedules(store):
         if (row.job.name, row.job.queue) == (ADMIN_JOB, "default"):
             call = read_body(row.job.body).arguments
             if call.get("task") in app.tasks and call.get("queue") != "default":

@@ -48,10 +48,11 @@ def import_checked(config: Config, *, pushes: bool = False) -> tuple[Config, lis
 
     origin, app = origin_of(config), config.get("app") or ()
     app_store = AppStore(config.store, "default" if origin == "new" and not pushes else origin, "command")
-    warnings = import_modules(app)
+    import_modules(app)
     if not app:
         return config, []
     refuse_skipped_decorators(registry)
+    warnings: list[str] = []
     try:
         warnings += app_store.check()
     except AppNamesStore as named:
@@ -62,11 +63,11 @@ def import_checked(config: Config, *, pushes: bool = False) -> tuple[Config, lis
     return config, warnings
 
 
-def import_modules(app: tuple[str, ...]) -> list[str]:
-    """Import the app, and return the warnings of `import_app`. Raises AppImportFailed."""
+def import_modules(app: tuple[str, ...]) -> None:
+    """Import the app. Raises AppImportFailed."""
     with redirect_stdout(sys.stderr):
         try:
-            unmatched = import_app(app, ())
+            import_app(app, ())
             if (failure := import_django_urls()) is not None:
                 sys.stderr.write(f"Django's URLs can't be imported, so their tasks are unknown: {failure!r}\n")
         except KeyboardInterrupt:
@@ -79,4 +80,3 @@ def import_modules(app: tuple[str, ...]) -> list[str]:
                 cause=error,
                 kind=type(error).__name__,
             ) from error
-    return unmatched

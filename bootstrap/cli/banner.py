@@ -12,8 +12,8 @@ from callboard.core.celery_broker.names import ADMIN_JOB, unescape
 from callboard.core.errors import InvalidSchedule, QueueError
 from callboard.core.execution.slots import order_for
 from callboard.core.scheduling.cron import zone
+from callboard.core.scheduling.cron_reads import upcoming_schedules
 from callboard.core.scheduling.schedule import job_name, next_tick
-from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.text.printable import count, first_names, printable, span
 from callboard.runtime.node import Node
 
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from callboard.config.settings import NodeSettings
     from callboard.core.records import ScheduleRow
 
+_ENTRIES_MAX: Final = 1_000
 _ROUTINE: Final = frozenset(
     {
         "node.starting",
@@ -141,10 +142,11 @@ def _jobs(names: Sequence[str]) -> str:
 def _cron(node: Node) -> str:
     """Describe the store's cron entries, since a leader fires those of all apps. Store errors propagate."""
     store = node.parts.store
-    return describe_cron(read_schedules(store), store.store_now_ms())
+    first = upcoming_schedules(store, _ENTRIES_MAX)
+    return describe_cron(first.rows, store.store_now_ms(), has_more=first.next is not None)
 
 
-def describe_cron(entries: Sequence[ScheduleRow], now_ms: int) -> str:
+def describe_cron(entries: Sequence[ScheduleRow], now_ms: int, *, has_more: bool = False) -> str:
     """Count the entries, and give the next tick in its entry's time zone. Return "" if there are none."""
     if not entries:
         return ""
@@ -154,7 +156,9 @@ def describe_cron(entries: Sequence[ScheduleRow], now_ms: int) -> str:
             if (tick_ms := next_tick(entry, now_ms)) is not None:
                 ticks.append((tick_ms, job_name(entry.job), entry.timezone))
     text = count(len(entries), "entry", "entries")
-    if idle := len(entries) - len(ticks):
+    if has_more:
+        text = f"over {text}"
+    elif idle := len(entries) - len(ticks):
         text += f", of which {idle:,} won't fire (see `callboard schedule list`)"
     if not ticks:
         return text

@@ -60,7 +60,8 @@ if TYPE_CHECKING:
     "accepted",
     metavar="NAME",
     multiple=True,
-    help="With --check: a stored name that need not be reached, or a pattern such as 'pay *'. Repeatable.",
+    help="With --check: a stored name that need not be reached, a cron entry to leave out, or a pattern "
+    "such as 'pay *'. Repeatable.",
 )
 @filter_options
 @setting_options("app")
@@ -92,7 +93,8 @@ def replay(
 
     --check is for before a deploy. It replays each job as far as it has got, and runs no step. The code between steps
     does run, as do the app's hooks. A job without steps is not run: only its name and arguments are checked. It groups
-    the jobs by cause, and exits with 1 if any would fail, hang, or could not be undone.
+    the jobs by cause, and exits with 1 if any would fail, hang, or could not be undone. With --all, it also checks the
+    jobs that stored cron entries would push.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     conditions = pop_conditions(flags)
     check_selection(conditions, every=every, has_id=job_id is not None)

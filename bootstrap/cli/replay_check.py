@@ -16,7 +16,7 @@ from callboard.core.monitoring.job_filter import filter_of
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.text.printable import count, first_names, printable
 from callboard.fakes.read_only_store import Left, unwritten
-from callboard.testing.deploy_check import DeployCheck, jobs_to_check
+from callboard.testing.deploy_check import DeployCheck, entries_to_check, jobs_to_check
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -64,6 +64,7 @@ def check(
         checker = DeployCheck(store, left, queue=wanted.queue, is_strict=is_strict, accepted=accepted)
         with as_on_a_node(None, wanted.queue, trace=False, as_json=True), progress("check", len(ids)) as advance:
             checker.run(ids, advance)
+            checker.run_entries(entries_to_check(store, wanted))
     report = checker.report
     causes = sorted(report.causes.values(), key=lambda one: (list(_WORDS).index(one.finding.verdict), -len(one.ids)))
     if as_json:
@@ -75,7 +76,9 @@ def check(
                 "causes": [
                     {"name": one.name, **one.finding._asdict(), "names": list(one.names), "ids": one.ids}
                     for one in causes
+                    if not one.is_of_entries
                 ],
+                **_entries_json(report, causes),
             }
         )
     else:
@@ -83,16 +86,33 @@ def check(
     return 1 if report.failing else 0
 
 
+def _entries(number: int) -> str:
+    return count(number, "cron entry", "cron entries")
+
+
+def _entries_json(report: CheckReport, causes: list[Cause]) -> dict[str, Any]:
+    failing = [
+        {"name": one.name, "verdict": one.finding.verdict, "message": one.finding.message, "entries": one.ids}
+        for one in causes
+        if one.is_of_entries
+    ]
+    return {"cron_entries": report.entries, "cron_causes": failing} if report.entries else {}
+
+
 def _echo_report(report: CheckReport, causes: list[Cause]) -> None:
     for cause in causes[:_CAUSES_MAX]:
         verdict, message, site, _ = cause.finding
-        echo(printable(f"{cause.name}: {count(len(cause.ids), 'job')} {_WORDS[verdict]}"))
+        counted = _entries(len(cause.ids)) if cause.is_of_entries else count(len(cause.ids), "job")
+        echo(printable(f"{cause.name}: {counted} {_WORDS[verdict]}"))
         echo(printable(f"  {message[:_MESSAGE_MAX]}" + (f" ({site})" if site else "")))
         echo(printable(f"  {first_names(cause.ids, _IDS_MAX)}"))
     if len(causes) > _CAUSES_MAX:
         echo(f"and {count(len(causes) - _CAUSES_MAX, 'more cause')} (--json lists all)")
+    if report.entries:
+        failing = sum(len(cause.ids) for cause in causes if cause.is_of_entries)
+        echo(f"{_entries(report.entries)}: {f'{failing:,}' if failing else 'none'} would fail")
     if not report.jobs:
-        echo("no job matches, so nothing was checked")
+        echo("no job matches" if report.entries else "no job matches, so nothing was checked")
         return
     totals = [f"{jobs:,} {words}" for verdict, words in _WORDS.items() if (jobs := report.count(verdict))]
     echo(f"{count(report.jobs, 'job')}, {report.replayed:,} replayed: {'; '.join(totals) or 'none would fail'}")

@@ -19,6 +19,8 @@ from callboard.core.durable import inbox
 from callboard.core.durable import state as states
 from callboard.core.errors import CodecError, InvalidArgument, NotFound, QueueError
 from callboard.core.monitoring.changes import Changed, record
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.stored_cron import reseal_schedule
 from callboard.core.text.printable import count, printable
 
 
@@ -110,12 +112,12 @@ def forget(key: str, *, yes: bool, as_json: bool, **flags: Any) -> None:
 @state.command("reseal", epilog=EXIT_CODES)
 @common_options
 def reseal(*, as_json: bool, **flags: Any) -> int:
-    """Encrypt all states with the first key of CALLBOARD_PAYLOAD_KEY.
+    """Encrypt all states and cron entries with the first key of CALLBOARD_PAYLOAD_KEY.
 
     \b
       callboard state reseal
 
-    Run it before you remove an old key. Jobs may run meanwhile. A state that no key decrypts stays as it is, and the
+    Run it before you remove an old key. Jobs may run meanwhile. What no key decrypts stays as it is, and the
     command fails.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     store, resealed, unreadable = client_of(Config(flags)).store, 0, list[str]()
@@ -128,5 +130,14 @@ def reseal(*, as_json: bool, **flags: Any) -> int:
         except CodecError as error:
             unreadable.append(entry.id)
             hint(printable(f"{entry.id}: {error.message}"))
-    echo_done(f"resealed {count(resealed, 'state')}", {"resealed": resealed, "unreadable": unreadable}, as_json=as_json)
+    text, entries = f"resealed {count(resealed, 'state')}", 0
+    for row in read_schedules(store):
+        try:
+            reseal_schedule(store, row.name)
+            entries += 1
+        except CodecError as error:
+            unreadable.append(row.name)
+            hint(printable(f"cron entry {row.name}: {error.message}"))
+    text += f" and {count(entries, 'cron entry', 'cron entries')}" if entries else ""
+    echo_done(text, {"resealed": resealed + entries, "unreadable": unreadable}, as_json=as_json)
     return 1 if unreadable else 0

@@ -28,29 +28,31 @@ from callboard.control.commands import carry_out, entry_saved
 from callboard.core.celery_broker.names import ADMIN_JOB
 from callboard.core.checks import name_of
 from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule, NotFound, QueueError, UsageError
+from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.messages import PauseSchedule, RemoveSchedule, RunSchedule
 from callboard.core.monitoring.previews import MASK, has_mask
-from callboard.core.records import ScheduleRow
-from callboard.core.scheduling.cron import LINE_MAX, check_steps, next_after, parse, zone
+from callboard.core.scheduling.cron import LINE_MAX, check_steps, next_after, parse, split_zone, zone
 from callboard.core.scheduling.cron_description import in_words
-from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, set_schedule_paused
+from callboard.core.scheduling.cron_reads import read_schedules, upcoming_schedules
+from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S, last_run
+from callboard.core.scheduling.stored_cron import save_schedule, set_schedule_paused
 from callboard.django.admin_pages import StoreAdmin, masks, need
-from callboard.django.cron_calls import CronCall, call_of, callable_names, job_for
+from callboard.django.cron_calls import CronCall, call_of, callable_names, job_for, row_for
 from callboard.django.models import CronEntry
-from callboard.pushes.cron_entries import push_due
+from callboard.pushes.cron_entries import with_name
 from callboard.pushes.job_template import new_job_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Generator, Sequence
 
-    from callboard.core.records import NewJob
+    from callboard.core.records import NewJob, ScheduleRow
 
 PROGRAM: Final = "django-admin"
 """The program that owns admin-made entries. No node has this name, so no node's start removes them."""
 PREFIX: Final = "admin:"
 """The prefix of their names. These contain no @, so they never collide with generated names."""
 _NAME_MAX: Final = 100
+_PAGE: Final = 100
 _AREA: Final = {"rows": 2, "class": "vLargeTextField"}
 _ACTIONS: Final = {"run": gettext_lazy("Run now"), "off": gettext_lazy("Switch off"), "on": gettext_lazy("Switch on")}
 _HEADS: Final = (
@@ -123,7 +125,7 @@ class EntryForm(forms.Form):
         label=gettext_lazy("If no node ran at the time"),
         initial="once",
         choices=[
-            ("once", gettext_lazy("run once, up to a day late")),
+            ("once", gettext_lazy("run once, late")),
             ("all", gettext_lazy("make up for all runs of a day")),
             ("skip", gettext_lazy("skip it")),
         ],
@@ -147,6 +149,7 @@ class EntryForm(forms.Form):
         """
         super().__init__(data, initial=entry and initial_of(entry.row, entry.call))
         self._taken = taken
+        self._named_zone: str | None = None
         self._stored = entry.row.job if entry else None
         self._unmasked = entry.unmasked if entry else None
         if entry and entry.row.job.name == ADMIN_JOB:
@@ -167,11 +170,12 @@ class EntryForm(forms.Form):
     def clean_cron(self) -> str:
         """Validate the cron expression and return its stored form."""
         with _translated_errors():
-            return parse(self.cleaned_data["cron"], "UTC").line
+            self._named_zone, line = split_zone(self.cleaned_data["cron"])
+            return parse(line, self._named_zone or "UTC").line
 
     def clean_timezone(self) -> str:
-        """Validate the IANA time zone."""
-        name: str = self.cleaned_data["timezone"]
+        """Validate the IANA time zone. One at the start of the expression comes first, as this field has a default."""
+        name: str = self._named_zone or self.cleaned_data["timezone"]
         with _translated_errors():
             zone(name)
         return name
@@ -191,15 +195,13 @@ class EntryForm(forms.Form):
             expression = parse(fields["cron"], fields["timezone"])
             if fields["cron"] != self.initial.get("cron"):  # a stored entry can be paused whatever its steps are
                 check_steps(expression)
-            job = self._job_for(CronCall(fields["job"], fields["args"], fields["kwargs"], fields["queue"]))
-        self.row = ScheduleRow(
-            fields["name"],
-            fields["cron"],
-            fields["timezone"],
-            fields["missed"],
-            DEFAULT_WINDOW_S[fields["missed"]],
-            replace(job, id=fields["name"]),
-            0,
+            call = CronCall(fields["job"], fields["args"], fields["kwargs"], fields["queue"])
+            row = with_name(row_for(call, self._job_for(call)), fields["name"])
+        self.row = row._replace(
+            cron=fields["cron"],
+            timezone=fields["timezone"],
+            missed=fields["missed"],
+            window_s=DEFAULT_WINDOW_S[fields["missed"]],
             program=PROGRAM,
             paused=not fields["enabled"],
         )
@@ -296,7 +298,10 @@ def _shown(row: ScheduleRow, jobs: Collection[str], now_ms: int) -> Shown:
     unmasked = call_of(row.job) if masks().mask_call(call.job, call._asdict()) else None
     if not trouble and is_from_admin(row):
         trouble = _misfit(row, unmasked or call, jobs, secret=unmasked is not None)
-    return Shown(row, call, is_from_admin(row), words, _at(row.fired_ms), _at(next_ms), trouble, unmasked)
+    if row.own_options is not None and "queue" not in row.own_options:  # so that to save the form does not fix it
+        call, unmasked = call._replace(queue=""), unmasked and unmasked._replace(queue="")
+    run = last_run(row)
+    return Shown(row, call, is_from_admin(row), words, _at(run and run[0]), _at(next_ms), trouble, unmasked)
 
 
 def _misfit(row: ScheduleRow, call: CronCall, jobs: Collection[str], *, secret: bool) -> str:
@@ -309,7 +314,9 @@ def _misfit(row: ScheduleRow, call: CronCall, jobs: Collection[str], *, secret: 
         same = replace(job_for(call), id=row.job.id) == row.job
     except QueueError as error:
         return misfit_message() if secret else error.message
-    return "" if same else gettext("The job has other options in the code now. Save the entry to apply them.")
+    if same or row.own_options is not None:
+        return ""
+    return str(gettext("The job has other options in the code now. Save the entry to apply them."))
 
 
 def _at(ms: int | None) -> datetime | None:
@@ -333,9 +340,7 @@ def _write(row: ScheduleRow, by: str) -> None:
     was = read_schedules(store, [row.name])
     if row.paused:
         set_schedule_paused(store, row.name, paused=True)
-    row = row._replace(last_tick_ms=store.store_now_ms())
-    push_due(store, [row], read_schedules(store, [row.name]))
-    put_schedule(store, row)
+    save_schedule(store, row)
     set_schedule_paused(store, row.name, paused=row.paused)
     entry_saved(store, row, was, by)
 
@@ -374,15 +379,17 @@ class CronEntryAdmin(StoreAdmin):
         return HttpResponseRedirect(self.url("changelist"))
 
     def changelist_view(self, request: Any, extra_context: Any = None) -> Any:
-        """List all entries of the store."""
+        """List a page of the store's entries: those that run next."""
         need(allowed=self.has_view_permission(request))
         entries: list[tuple[Shown, str]] = []
+        typed, later = request.GET.get("from", "")[:20], None
         try:
             store, jobs = callboard.connect().store, set(callable_names())
             now_ms = store.store_now_ms()
+            rows, later = upcoming_schedules(store, _PAGE, min(int(typed), NUMBER_MAX) if typed.isdecimal() else 0)
             entries = [
                 (self._redacted(request, _shown(row, jobs, now_ms)), self.url("change", quote(row.name)))
-                for row in read_schedules(store)
+                for row in sorted(rows, key=lambda row: row.name)
             ]
         except QueueError as error:
             self.message_user(request, error.message, messages.ERROR)
@@ -390,6 +397,7 @@ class CronEntryAdmin(StoreAdmin):
             request,
             "entries",
             entries=entries,
+            later=later and str(later),
             heads=_HEADS,
             may_add=self.has_add_permission(request),
             actions=list(_ACTIONS.items()) if self.has_change_permission(request) else [],
@@ -406,7 +414,8 @@ class CronEntryAdmin(StoreAdmin):
         """Add an entry."""
         del form_url
         need(allowed=self.has_add_permission(request))
-        taken = {row.name for row in read_schedules(callboard.connect().store)}
+        name = PREFIX + request.POST.get("name", "").strip()[:_NAME_MAX]
+        taken = {row.name for row in read_schedules(callboard.connect().store, [name] if name.isprintable() else [])}
         form = EntryForm(request.POST if request.method == "POST" else None, callable_names(), taken)
         if self._saved(request, form):
             self.log_addition(request, CronEntry(form.row.name), [{"added": {}}])

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
 
 from callboard.core.body import Body, body_packer, carried, encode_alike, encode_body, encode_instance, read_body
 from callboard.core.checks import name_of
+from callboard.core.definitions.job_fields import fields_of
 from callboard.core.definitions.named_arguments import as_parsed, named_arguments
 from callboard.core.definitions.options import (
     CARRIED,
@@ -25,11 +26,10 @@ from callboard.core.definitions.options import (
 from callboard.core.definitions.overrides import refuse_placeholders
 from callboard.core.definitions.signature_compat import AS
 from callboard.core.errors import InvalidArgument
-from callboard.core.records import NewJob, UniqueUntil
+from callboard.core.records import NewJob
 from callboard.core.storage.batches import SHARES_MAX_BYTES, batchable
 from callboard.core.storage.ids import COUNTS, FLOW_NAME, MEMBER
-from callboard.core.storage.key_spec import KeySpec, costs_of, merge_costs, pack_key_spec
-from callboard.core.storage.retention import stored_ttl_s
+from callboard.core.storage.key_spec import costs_of
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
@@ -219,39 +219,7 @@ class JobTemplate:
         self.is_unique = unique is not None
         self.replaces = unique is not None and unique.replace
         self.debounce_s = None if unique is None or unique.debounce is None else _debounce_s(name, options)
-        self._rest = (  # in the order of NewJob's fields: keyword arguments take twice as long
-            options.priority or 0,
-            self.delay_s,
-            options.max_attempts,
-            options.timeout_s,
-            options.backoff,
-            None if unique is None else unique.stored_key(key_owner or name),
-            has_failed_hook,
-            UniqueUntil.DONE if unique is None else unique.holds,
-            None if unique is None else unique.period_s,
-            bool(options.at_most_once),
-            options.expires_s,
-            stored_ttl_s(options.result_ttl_s),
-            None
-            if options.limit is None and options.tenant is None and options.serial is None
-            else pack_key_spec(
-                KeySpec(
-                    self._queue,
-                    options.limit or (),
-                    options.tenant,
-                    options.priority or 0,
-                    _may_wait(options),
-                    options.serial or "",
-                    "",
-                    merge_costs(options.costs) if options.costs else (),
-                )
-            ),
-            False,
-            options.eta_ms,
-            self.replaces,
-            False,
-            options.on_duplicate,
-        )
+        self._rest = fields_of(options, self._queue, key_owner or name, has_failed_hook=has_failed_hook)
 
     @cached_property
     def limited(self) -> bool:
@@ -311,14 +279,6 @@ class JobTemplate:
         job = Debounced(job_id, self._name, self._queue, body, *self._rest)
         job.debounce_s = self.debounce_s
         return job
-
-
-def _may_wait(options: JobOptions) -> bool:
-    """Return whether a job may be sent to a node ahead of its key. There it would count as started."""
-    if options.serial is not None:
-        frees_key = options.unique is not None and options.unique.holds is UniqueUntil.STARTED
-        return not (options.at_most_once or frees_key or options.expires_s)
-    return bool(options.limit) and not options.at_most_once
 
 
 def _debounce_s(name: str, options: JobOptions) -> float | None:

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
         JobTemplate,
     )
     from callboard.queue.redirects import LazyStore
+    from callboard.queue.schedules import Schedules
 
 __all__ = ["DEFAULT_QUEUE", "Queue", "bound_job", "template_of"]
 
@@ -142,6 +143,13 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
             lambda command: self._order(self.store, self.url, command),
             lambda: self.store,
         )
+
+    @property
+    def schedules(self) -> Schedules:
+        """The cron entries (periodic jobs): `put`, `get`, `list`, `pause`, `resume`, `remove`."""
+        from callboard.queue.schedules import Schedules  # noqa: PLC0415 - loads cronsim
+
+        return Schedules(self)
 
     def stats(self) -> QueueStats:
         """Return job counts for the whole store or, after `named`, for that queue."""

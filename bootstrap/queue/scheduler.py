@@ -7,38 +7,31 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from callboard.backends.forks import ProcessLock
-from callboard.core.body import decode_body
-from callboard.core.checks import did_you_mean, name_of, seconds
-from callboard.core.definitions.definition import BoundJob
-from callboard.core.definitions.options import PUSH_OPTIONS
-from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule, UnknownOption
+from callboard.core.checks import did_you_mean, name_of
+from callboard.core.errors import InvalidArgument, InvalidSchedule, UnknownOption
 from callboard.core.events import LEVELS
-from callboard.core.job import Job
-from callboard.core.records import NewJob, ScheduleRow
 from callboard.core.registry import registry
-from callboard.core.scheduling.cron import check_steps, next_after, parse
-from callboard.core.scheduling.job_cron import entry_name
-from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S, check_policy, job_name
-from callboard.core.scheduling.stored_cron import check_flow, put_schedule, read_schedules, remove_schedule
-from callboard.core.storage.ids import FLOW_NAME
-from callboard.core.storage.store_clock import instant
-from callboard.pushes.cron_entries import push_due, sync_entries
-from callboard.pushes.job_template import Debounced, JobsTogether, refuse_debounced, refuse_on_duplicate
-from callboard.queue import bound_job
+from callboard.core.scheduling.cron import parse
+from callboard.core.scheduling.cron_reads import declared_schedules, read_schedules
+from callboard.core.scheduling.job_cron import entry_name, timing_of
+from callboard.core.scheduling.schedule import DEFAULT_MISSED, job_name
+from callboard.core.scheduling.stored_cron import remove_schedule, save_schedule
+from callboard.pushes.cron_entries import is_other_call, sync_entries, with_name, with_timing
+from callboard.queue.schedules import ScheduleEntry, unnamed_row
 from callboard.queue.unnamed_store import check_push
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from datetime import datetime, timedelta
+    from datetime import timedelta
     from types import TracebackType
 
+    from callboard.core.definitions.definition import BoundJob
+    from callboard.core.job import Job
+    from callboard.core.records import NewJob, ScheduleRow
+    from callboard.pushes.job_template import JobsTogether
     from callboard.queue import Queue
 
 _LOG: Final = logging.getLogger("callboard.scheduler")
-_OF_ONE_JOB: Final = frozenset({"id", "eta", "on_duplicate"})
-_OPTIONS: Final = tuple(name for name in PUSH_OPTIONS if name not in _OF_ONE_JOB)
-_FLOW_ID: Final = "flow"
-"""The placeholder id of a workflow stored in an entry. Each tick replaces it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,43 +48,8 @@ class SchedulerConfig:
     log_level: str = "info"
 
 
-@dataclass(frozen=True, slots=True)
-class ScheduleEntry:
-    """A stored cron entry. A tick is a time at which its expression matches.
-
-    Attributes:
-        name: The entry's name.
-        cron: Its cron expression.
-        timezone: Its IANA time zone.
-        missed: The policy for missed ticks: "skip", "once" or "all".
-        window_s: Seconds by which a tick may be late and still fire.
-        job: The name of its job or workflow.
-        queue: The job's queue.
-        arguments: The job's arguments. Empty for a workflow, or if they can't be read.
-        last_tick: The latest tick that was fired or skipped. Before the first, the time the entry was written.
-        next_tick: The tick after that, or None if there is none.
-        last_fired: The latest tick that fired, or None.
-        program: The program whose `sync` declared it. If empty, the entry stays until it is removed.
-        paused: True if it is paused. It then has no next tick.
-    """
-
-    name: str
-    cron: str
-    timezone: str
-    missed: str
-    window_s: float
-    job: str
-    queue: str
-    arguments: dict[str, Any]
-    last_tick: datetime
-    next_tick: datetime | None
-    last_fired: datetime | None = None
-    program: str = ""
-    paused: bool = False
-
-
 class Scheduler:
-    """A manager of periodic jobs. It stores cron entries, which the cluster's leader fires.
+    """The cron entries that a program's code lists. For entries that come and go at run time, use `queue.schedules`.
 
     An entry fires whether or not this program still runs, at most once per tick however many programs wrote it, and
     only while a node runs. After `add`, call `sync`, which also removes entries that your code no longer adds. Entries
@@ -140,7 +98,7 @@ class Scheduler:
         name: str | None = None,
         *,
         timezone: str | None = None,
-        missed: str = "skip",
+        missed: str = DEFAULT_MISSED,
         window: float | timedelta | None = None,
         **options: Any,
     ) -> str:
@@ -155,9 +113,8 @@ class Scheduler:
                 `@every 30s`. See docs/jobs/scheduling.md.
             name: Defaults to the job's name without its version, plus the expression: `report@0_9_any_any_any`.
             timezone: An IANA time zone. Defaults to the config's.
-            missed: The policy for ticks missed while there was no leader. "skip" (the default) and "all" fire every
-                tick within `window`; "once" fires only the latest.
-            window: Seconds or a timedelta by which a tick may be late. Defaults to 60 seconds for "skip", else a day.
+            missed: As for `Cron`.
+            window: As for `Cron`.
             **options: Job options, as for `Queue.push`, except `id` and `eta`.
 
         Returns:
@@ -165,22 +122,17 @@ class Scheduler:
 
         Raises:
             InvalidSchedule: The expression can't be parsed or never fires, the time zone or policy is unknown, or the
-                default name is already used with other arguments or options.
+                default name is already used with other arguments or options, here or in the store.
             UsageError: The job or its options are invalid, as for `Queue.push`.
             StoreUnavailable: The entry is written at once, and the store can't be reached.
         """
-        new, *steps = self._jobs(job, options)  # first, since its error explains swapped `job` and `cron`
-        read = parse(cron, timezone or self.config.timezone)
-        check_steps(read)
-        window_s = DEFAULT_WINDOW_S[check_policy(missed)]
-        if window is not None:
-            window_s = seconds(window, "window", above_zero=True)
+        row = unnamed_row(self.queue, job, options)  # first, since its error explains swapped `job` and `cron`
+        row = with_timing(row, timing_of(cron, timezone, self.config.timezone, missed, window))
         with self._lock():
-            entry = name_of(name, "name") if name is not None else self._name_for(new, steps, cron)
-            own = new if new.name == FLOW_NAME else replace(new, id=entry)
-            self._added[entry] = ScheduleRow(
-                entry, read.line, read.timezone, missed, window_s, own, 0, steps=tuple(steps)
-            )
+            entry = name_of(name, "name") if name is not None else self._name_for(row.job, row.steps, cron)
+            if name is not None:
+                self._auto_named.pop(entry, None)
+            self._added[entry] = with_name(row, entry)
             self._unsaved.add(entry)
             if self._started:
                 self._put(entry)
@@ -210,7 +162,7 @@ class Scheduler:
 
     def list(self) -> tuple[ScheduleEntry, ...]:
         """Return all stored entries, sorted by name. Other programs' are included, those not yet written are not."""
-        return tuple(_entry(row) for row in sorted(read_schedules(self.queue.store), key=lambda row: row.name))
+        return tuple(self.queue.schedules.list())
 
     def sync(self, program: str) -> tuple[str, ...]:
         """Atomically replace a program's stored entries with those added to this scheduler.
@@ -225,6 +177,7 @@ class Scheduler:
             The names of the entries that were removed.
 
         Raises:
+            InvalidSchedule: A generated name belongs to another program's entry with other arguments.
             QueueFull: A replaced entry has a tick due, and its queue is full. Nothing is changed.
             StoreUnavailable: The store can't be reached. Nothing is changed.
         """
@@ -232,7 +185,10 @@ class Scheduler:
         check_push(self.queue)
         store = self.queue.store
         with self._lock():
-            stored = {row.name: row for row in read_schedules(store)}
+            stored = {row.name: row for row in declared_schedules(store, [*self._added])}
+            for theirs in stored.values():
+                if theirs.program != program:
+                    self._check_replaced(theirs)
             rows = [row._replace(program=program) for row in self._added.values()]
             gone = sync_entries(store, program, rows, stored)
             self._unsaved.clear()
@@ -260,6 +216,7 @@ class Scheduler:
         Entries stay until they are removed, even if your program no longer adds them. See `sync`.
 
         Raises:
+            InvalidSchedule: A generated name belongs to a stored entry with other arguments.
             QueueFull: A replaced entry has a tick due, and its queue is full.
             StoreUnavailable: The store can't be reached. The next `start` writes the remaining entries.
         """
@@ -286,25 +243,6 @@ class Scheduler:
         """Stop the scheduler."""
         self.stop()
 
-    def _jobs(self, job: Job | BoundJob | JobsTogether, options: dict[str, Any]) -> Sequence[NewJob]:
-        """Build the record of a job, or the records of a workflow."""
-        for name in options:
-            if name in _OF_ONE_JOB:
-                raise UnknownOption(
-                    f"a schedule has no option {name!r}: each tick's job gets its own; it has {', '.join(_OPTIONS)}"
-                )
-        if not isinstance(job, (BoundJob, Job)) and isinstance(job, JobsTogether):  # pyright: ignore[reportUnnecessaryIsInstance]  # callers pass anything
-            jobs = job.jobs(_FLOW_ID, self.queue.name, options)
-            check_flow(job_name(jobs[0]), jobs)
-            return jobs
-        bound_job(job).definition.refuse_single("at the ticks of a cron entry")
-        new = self.queue.prepare(job, options)
-        if new.on_duplicate == "raise":
-            raise refuse_on_duplicate(new.name, "at the ticks of a cron entry")
-        if isinstance(new, Debounced):
-            raise refuse_debounced(new.name, "at the ticks of a cron entry", "give the entry a plain key, unique=...")
-        return [new]
-
     def _name_for(self, new: NewJob, steps: Sequence[NewJob], cron: str) -> str:
         """Generate a readable entry name. Refuse it if it would replace the same job with other arguments."""
         shown, jobs = job_name(new), (replace(new, id=""), *steps)
@@ -323,14 +261,19 @@ class Scheduler:
             )
         return name
 
+    def _check_replaced(self, stored: ScheduleRow) -> None:
+        """Raise InvalidSchedule if a generated name would replace an entry that stands for another call."""
+        if stored.name in self._auto_named and is_other_call(stored, self._added[stored.name]):
+            raise InvalidSchedule(
+                f"the cron entry {stored.name} is stored already, with other arguments or another tenant: give each "
+                f"a name, as in queue.schedules.put(name, ...). To replace it, give name={stored.name!r}",
+                job=job_name(stored.job),
+            )
+
     def _put(self, name: str) -> None:
-        store, row = self.queue.store, self._added[name]
-        row = row._replace(last_tick_ms=store.store_now_ms())
-        push_due(store, [row], read_schedules(store, [name]))
-        if not getattr(store, "is_read_only", False):  # a replay imports programs that declare entries
-            put_schedule(store, row)
+        save_schedule(self.queue.store, self._added[name], self._check_replaced)
         self._unsaved.discard(name)
-        self._log_written(row)
+        self._log_written(self._added[name])
 
     def _check_setup(self) -> None:
         """Warn once if no node runs, and once if leftover entries fire this program's jobs at other times."""
@@ -362,30 +305,3 @@ class Scheduler:
     def _log_line(self, level: str, text: str, *values: object) -> None:
         if LEVELS[level] >= LEVELS[self.config.log_level]:
             _LOG.log(LEVELS[level], text, *values)
-
-
-def _entry(row: ScheduleRow) -> ScheduleEntry:
-    """Convert a row, leaving out unreadable parts: another version may have written it."""
-    try:
-        next_ms = None if row.unreadable or row.paused else next_after(parse(row.cron, row.timezone), row.last_tick_ms)
-    except InvalidSchedule:
-        next_ms = None
-    try:
-        arguments = {} if row.job.name == FLOW_NAME else decode_body(row.job.body)[0]
-    except CodecError:
-        arguments = {}
-    return ScheduleEntry(
-        row.name,
-        row.cron,
-        row.timezone,
-        row.missed,
-        row.window_s,
-        job_name(row.job),
-        row.job.queue,
-        arguments,
-        instant(row.last_tick_ms),
-        None if next_ms is None else instant(next_ms),
-        None if row.fired_ms is None else instant(row.fired_ms),
-        row.program,
-        row.paused,
-    )

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.definitions.ownership import APP_PREFIX, owner_of
 from callboard.core.errors import QueueFull
 from callboard.core.limits.app_limits import store_limits
 from callboard.core.limits.wait_reason import short_period_warning
-from callboard.core.scheduling.stored_cron import read_schedules
-from callboard.pushes.cron_entries import rows_of, sync_entries
+from callboard.core.scheduling.cron_reads import declared_schedules, read_schedules
+from callboard.core.scheduling.current_options import store_options
+from callboard.pushes.cron_entries import is_other_call, rows_of, sync_entries, with_name
 from callboard.reads.limit_sources import limit_text
 
 if TYPE_CHECKING:
@@ -19,10 +20,13 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import ScheduleRow
 
+_BESIDE: Final = "+code"
+
 
 def store_declarations(store: JobStore, app: App, emit: Callable[..., None]) -> None:
     """Replace what the app's jobs have declared, and log it. The node that starts last wins. Store errors propagate."""
     _store_limits(store, app, emit)  # first, since a due tick's job may have a key
+    store_options(store, app)
     _store_cron_entries(store, app, emit)
 
 
@@ -52,7 +56,11 @@ def _store_limits(store: JobStore, app: App, emit: Callable[..., None]) -> None:
 
 def _store_cron_entries(store: JobStore, app: App, emit: Callable[..., None]) -> None:
     rows = {row.name: row._replace(module=spec.module) for spec in app.specs for row in rows_of([spec])}
-    stored = {row.name: row for row in read_schedules(store)}
+    stored = {row.name: row for row in declared_schedules(store, [*rows])}
+    for name in [name for name in rows if name in stored and not stored[name].program.startswith(APP_PREFIX)]:
+        if is_other_call(stored[name], rows[name]):  # a program has scheduled the job with arguments: both fire
+            own = with_name(rows.pop(name), f"{name}{_BESIDE}")
+            rows[own.name] = own
     for old in stored.values():
         if old.program.startswith(APP_PREFIX) and (text := _warning(app, old, rows.get(old.name))):
             emit("node", "node.declaration_warning", text=f"cron entry {old.name} of {old.program} {text}")

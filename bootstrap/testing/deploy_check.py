@@ -13,6 +13,8 @@ from callboard.backends.executors.runs.run import Runs
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import read_body
+from callboard.core.celery_broker.names import ADMIN_JOB
+from callboard.core.definitions.ownership import APP_PREFIX, without_version
 from callboard.core.durable.deploy_findings import FATAL, Finding, Replay, findings_of
 from callboard.core.durable.events import AWAITED_MAX, all_awaited_by, event_id
 from callboard.core.durable.history import load_history
@@ -27,8 +29,11 @@ from callboard.core.execution.runs import EndKind
 from callboard.core.kv.kinds import EVENT
 from callboard.core.kv.store import entries_by_id
 from callboard.core.lifecycle import HELD, LIVE, Event
+from callboard.core.monitoring.job_filter import JobFilter
 from callboard.core.records import JobState, Step, TakenJob, Token
 from callboard.core.registry import registry
+from callboard.core.scheduling.cron_reads import read_schedules, schedules_of_tenant
+from callboard.core.scheduling.current_options import job_under
 from callboard.core.storage.ids import EVENT_NAME, FLOW_NAME, flow_of
 from callboard.core.storage.job_states import in_parts
 from callboard.core.workflows.rerun import remembering
@@ -36,15 +41,14 @@ from callboard.reads.selection import all_matches
 from callboard.testing.engine import execute
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from callboard.core.context import JobContext
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.durable.deploy_findings import Verdict
     from callboard.core.durable.stored_calls import Call
-    from callboard.core.monitoring.job_filter import JobFilter
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord
+    from callboard.core.records import JobRecord, NewJob, ScheduleRow
     from callboard.fakes.read_only_store import Left
 
 _STATES: Final = (JobState.DELAYED, JobState.WAITING, JobState.READY, JobState.ASSIGNED, JobState.RUNNING)
@@ -57,14 +61,24 @@ _UNKNOWN: Final = Finding(
     "this app has no such job: keep its old name and version until these have "
     "ended or, if another app runs them, select with --queue",
 )
+_UNKNOWN_TO_ENTRY: Final = Finding(
+    "unrunnable",
+    "this app has no such job: keep its old name and version until these entries are "
+    "replaced or, if another app runs them, select with --queue",
+)
 
 
 @dataclass(slots=True)
 class Cause:
-    """The jobs of one name with the same finding. It has the first one's message, and the names of all."""
+    """The jobs of one name with the same finding. It has the first one's message, and the names of all.
+
+    Attributes:
+        is_of_entries: `ids` has the names of cron entries that would push such a job.
+    """
 
     name: str
     finding: Finding
+    is_of_entries: bool = False
     ids: list[str] = field(default_factory=list[str])
     names: dict[str, None] = field(default_factory=dict[str, None])
 
@@ -77,12 +91,14 @@ class CheckReport:
         is_strict: True if a stored name that is neither reached nor accepted fails the check.
         jobs: The number of jobs that it has seen.
         replayed: The number of those whose code has run. The others have no stored step or wait.
-        failing: The jobs for which the check fails.
+        entries: The number of cron entries that it has seen.
+        failing: The jobs and cron entries for which the check fails.
     """
 
     is_strict: bool = False
     jobs: int = 0
     replayed: int = 0
+    entries: int = 0
     failing: set[str] = field(default_factory=set[str])
     causes: dict[tuple[str, ...], Cause] = field(default_factory=dict[tuple[str, ...], Cause])
 
@@ -97,9 +113,16 @@ class CheckReport:
         if finding.verdict in FATAL or (self.is_strict and finding.names):
             self.failing.add(job.id)
 
+    def add_entry(self, entry: str, job: str, finding: Finding) -> None:
+        """Count a cron entry, whose next tick would push a job that can't run, under its cause."""
+        key = "cron", finding.verdict, job, _NUMBERS.sub("", finding.message)
+        self.causes.setdefault(key, Cause(job, finding, is_of_entries=True)).ids.append(entry)
+        self.failing.add(f"cron entry {entry}")
+
     def count(self, *verdicts: Verdict) -> int:
         """Return the number of jobs with one of these verdicts."""
-        return len({job_id for one in self.causes.values() if one.finding.verdict in verdicts for job_id in one.ids})
+        causes = (one for one in self.causes.values() if not one.is_of_entries)
+        return len({job_id for one in causes if one.finding.verdict in verdicts for job_id in one.ids})
 
 
 def jobs_to_check(store: JobStore, wanted: JobFilter) -> list[str]:
@@ -107,6 +130,26 @@ def jobs_to_check(store: JobStore, wanted: JobFilter) -> list[str]:
     if wanted.state is not None or wanted.ids is not None:
         return all_matches(store, wanted)
     return list({job_id: None for state in _STATES for job_id in all_matches(store, wanted._replace(state=state))})
+
+
+def entries_to_check(store: JobStore, wanted: JobFilter) -> list[ScheduleRow]:
+    """Return the cron entries of the wanted queue, name and tenant. Any other condition selects only jobs.
+
+    Those of `cron=` are left out, since the deploy replaces them.
+    """
+    if wanted != JobFilter(queue=wanted.queue, name=wanted.name, tenant=wanted.tenant):
+        return []
+    rows = read_schedules(store) if wanted.tenant is None else schedules_of_tenant(store, wanted.tenant).rows
+    return [
+        row
+        for row in rows
+        if not row.program.startswith(APP_PREFIX)
+        and wanted.queue in (None, row.job.queue)
+        and (
+            wanted.name is None
+            or any(wanted.name in (job.name, without_version(job.name)) for job in (row.job, *row.steps))
+        )
+    ]
 
 
 def with_open_body(store: JobStore, job: JobRecord) -> JobRecord:
@@ -135,6 +178,27 @@ def as_taken(job: JobRecord, attempt: int) -> TakenJob:
         error=None,
         has_failed_hook=False,
         pushed_ms=job.pushed_ms,
+    )
+
+
+def _as_due(job: NewJob) -> TakenJob:
+    """Return the job of a cron entry as a node would receive it."""
+    return TakenJob(
+        0,
+        job.id,
+        Token(0, 0),
+        job.name,
+        job.queue,
+        job.body,
+        attempt=1,
+        losses=0,
+        step=Step.HANDLE,
+        max_attempts=job.max_attempts,
+        timeout_s=None,
+        backoff=None,
+        error=None,
+        has_failed_hook=False,
+        pushed_ms=0,
     )
 
 
@@ -185,6 +249,31 @@ class DeployCheck:
                     self.report.add(job, finding)
                 advance(1)
             advance(len(part) - len(jobs))
+
+    def run_entries(self, rows: Iterable[ScheduleRow]) -> None:
+        """Check the jobs that these cron entries would push, except for entries whose names are accepted."""
+        for row in rows:
+            self.report.entries += 1
+            if not self._is_accepted(row.name) and (found := self._check_entry(row)) is not None:
+                self.report.add_entry(row.name, *found)
+
+    def _check_entry(self, row: ScheduleRow) -> tuple[str, Finding] | None:
+        """Return the first of an entry's jobs that this code can't run, and the reason."""
+        if row.unreadable:
+            return row.job.name, Finding("unreadable", row.unreadable)
+        for job in (job for job in (row.job, *row.steps) if job.name not in (FLOW_NAME, EVENT_NAME, ADMIN_JOB)):
+            try:
+                read_body(job.body)
+                found = self._check_call(_as_due(job))
+                if isinstance(found, Finding):
+                    return job.name, _UNKNOWN_TO_ENTRY if found is _UNKNOWN else found
+                if row.own_options is not None:
+                    job_under(row, registry.spec(job.name))
+            except CodecError as error:
+                return job.name, Finding("unreadable", error.message)
+            except InvalidArgument as error:
+                return job.name, Finding("fails", f"its options don't fit the definition: {error.message}")
+        return None
 
     def _on_event(self, event: str, _token: Token | None, fields: dict[str, Any]) -> None:
         if event == "job.warning":

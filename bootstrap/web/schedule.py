@@ -5,23 +5,26 @@ from __future__ import annotations
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.checks import NAME_MAX
 from callboard.core.errors import InvalidSchedule
+from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.scheduling.cron import next_after, parse, zone
 from callboard.core.scheduling.cron_description import in_words
-from callboard.core.scheduling.schedule import job_name, tick_job_id
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import SchedulePage, read_schedules, schedules_of_tenant, upcoming_schedules
+from callboard.core.scheduling.schedule import job_name, last_run
 from callboard.core.text.printable import span
 from callboard.reads.jobs import records_by_id
 from callboard.web.commands import Ask, buttons
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Mapping
 
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, ScheduleRow
     from callboard.web.page_context import PageContext
 
-ROWS_MAX: Final = 500
+ROWS_MAX: Final = 100
+_DIGITS_MAX: Final = 20
 
 
 class CronRow(NamedTuple):
@@ -35,6 +38,7 @@ class CronRow(NamedTuple):
     name: str
     last: str
     last_job: JobRecord | None
+    skipped: str
     words: str
     cron: str
     zone: str
@@ -45,26 +49,43 @@ class CronRow(NamedTuple):
 
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables."""
-    now_ms = context.now.now_ms
-    entries = context.read(_cron_entries)
-    nexts = {row.name: next_tick_ms(row, now_ms) for row in entries}
-    rows = sorted(entries, key=lambda row: (nexts[row.name] or float("inf"), row.name))[:ROWS_MAX]
-    last_ids = tuple(tick_job_id(row.name, row.fired_ms) for row in rows if row.fired_ms is not None)
-    records = context.read(records_by_id, last_ids)
-    if not rows:
-        return {"sentence": "There are no cron entries.", "rows": []}
-    first_ms = nexts[rows[0].name]
+    now_ms, query = context.now.now_ms, context.query.get("q", "").strip()[:NAME_MAX]
+    typed = context.query.get("from", "")
+    start = int(typed) if typed.isdecimal() and len(typed) < _DIGITS_MAX and int(typed) <= NUMBER_MAX else 0
+    found = context.read(_entries, query, start)
+    nexts = {row.name: next_tick_ms(row, now_ms) for row in found.rows}
+    rows = sorted(found.rows, key=lambda row: (nexts[row.name] or float("inf"), row.name))
+    records = context.read(records_by_id, tuple(run[1] for run in map(last_run, rows) if run))
+    if query:
+        sentence = f"{'Cron entries' if rows else 'There is no cron entry'} with the name or tenant {query}."
+    elif start:
+        sentence = "Cron entries that run later." if rows else "There are no later cron entries."
+    elif not rows:
+        sentence = "There are no cron entries."
+    elif (first_ms := nexts[rows[0].name]) is None:
+        sentence = "Nothing fires any more." if found.next is None else "These cron entries don't fire."
+    else:
+        sentence = f"Next is {title_of(rows[0])}, at {context.times.day(first_ms, now_ms)}."
+    asked = {"q": query} if query else {}
     return {
-        "sentence": "Nothing fires any more."
-        if first_ms is None
-        else (f"Next is {title_of(rows[0])}, at {context.times.day(first_ms, now_ms)}."),
-        "more": len(entries) - ROWS_MAX,
+        "sentence": sentence,
+        "query": query,
+        "is_part": bool(query or start or found.next),
+        "first": context.to.page("schedule", **asked) if start else "",
+        "later": "" if found.next is None else context.to.page("schedule", **asked, **{"from": found.next}),
         "rows": [_row(context, row, nexts[row.name], records) for row in rows],
     }
 
 
-def _cron_entries(store: JobStore) -> Sequence[ScheduleRow]:
-    return read_schedules(store)
+def _entries(store: JobStore, query: str, start: int) -> SchedulePage:
+    """Read a page of the entries by their next ticks, or of those with this name or tenant."""
+    if not query:
+        return upcoming_schedules(store, ROWS_MAX, start)
+    if not query.isprintable():
+        return SchedulePage(())
+    found = schedules_of_tenant(store, query, ROWS_MAX, start)
+    named = () if start else read_schedules(store, [query])
+    return found._replace(rows=tuple({row.name: row for row in (*named, *found.rows)}.values()))
 
 
 def next_tick_ms(row: ScheduleRow, now_ms: int) -> int | None:
@@ -90,11 +111,13 @@ def _row(context: PageContext, row: ScheduleRow, next_ms: int | None, records: M
         yours = context.times.day(next_ms, now_ms)
         local = datetime.fromtimestamp(next_ms / 1_000, zone(row.timezone)).strftime("%H:%M")
         there = f"in {span(next_ms - now_ms)}" if yours.endswith(local) else f"{local} there"
+    run = last_run(row)
     rest = "resume-entry" if row.paused else "pause-entry"
     return CronRow(
         title_of(row),
-        "none yet" if row.fired_ms is None else context.when(row.fired_ms),
-        None if row.fired_ms is None else records.get(tick_job_id(row.name, row.fired_ms)),
+        "none yet" if run is None else context.when(run[0]),
+        None if run is None else records.get(run[1]),
+        "" if row.skipped is None else f"skipped {context.when(row.skipped.tick_ms)}: {row.skipped.reason}",
         row.unreadable or in_words(row.cron),
         row.cron,
         row.timezone.replace("_", " "),

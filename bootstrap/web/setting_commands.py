@@ -19,7 +19,7 @@ from callboard.core.messages import (
     SetPaused,
 )
 from callboard.core.monitoring.changes import some
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.text.printable import count
 from callboard.pushes.job_template import new_job_id
 from callboard.web.access import Role

@@ -18,14 +18,19 @@ _NAMED_MAX: Final = 10
 
 
 @lru_cache(maxsize=64)  # the leader asks for each node in each survey
-def _is_outdated(version: str) -> bool:
+def _is_before(version: str, first: tuple[int, int]) -> bool:
     release = _RELEASE.match(version)
-    return release is not None and (int(release[1]), int(release[2])) < OLDEST
+    return release is not None and (int(release[1]), int(release[2])) < first
+
+
+def is_of_last_release(view: SessionView) -> bool:
+    """Return True for the session of a 1.x node, for whose end some new features wait."""
+    return _is_before(view.info.version, (2, 0))
 
 
 def outdated(sessions: Iterable[SessionView]) -> list[SessionView]:
     """Return the sessions of releases before `OLDEST`. Every release states its version."""
-    return [view for view in sessions if _is_outdated(view.info.version)]
+    return [view for view in sessions if _is_before(view.info.version, OLDEST)]
 
 
 def describe_outdated(sessions: Sequence[SessionView]) -> str:

@@ -19,7 +19,7 @@ from callboard.core.kv.kinds import INBOX, MAIL
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, NUMBER_MAX, ByIds, Change, Drop, Expect, InList, Put, Sweep
 from callboard.core.records import JobState
-from callboard.core.scheduling.stored_cron import job_data, job_in
+from callboard.core.scheduling.cron_format import job_data, job_in
 from callboard.core.storage.ids import CHILD
 from callboard.core.storage.job_states import IDS_MAX
 from callboard.core.storage.key_lists import is_of_tenant, spec_of

@@ -35,7 +35,7 @@ from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Cursor, Expect, InList, Put, Scan
 from callboard.core.lifecycle import CALLED_OFF, HELD, LIVE
 from callboard.core.records import JobState, NewJob, Step
-from callboard.core.scheduling.stored_cron import job_data, job_in
+from callboard.core.scheduling.cron_format import job_data, job_in
 from callboard.core.storage.end_errors import has_expired
 from callboard.core.storage.ids import CHILD, COMPENSATIONS, FLOW_NAME, MEMBER, flow_of, is_compensation, is_member
 from callboard.core.storage.job_states import IDS_MAX, in_parts, states_of

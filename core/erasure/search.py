@@ -22,7 +22,7 @@ from callboard.core.kv.values import ByIds
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.scheduling import debounce
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.unique_keys import bare_key

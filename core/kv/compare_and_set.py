@@ -57,3 +57,8 @@ def hold_guard(name: str, found: Sequence[KvEntry]) -> Expect:
 def move_guard(name: str) -> Put:
     """Return the write that bumps a guard's version."""
     return Put(GUARD, name, b"")
+
+
+def touch_guard(name: str, *, exists: bool = True) -> Put:
+    """Return the write that bumps a guard's version and keeps its data. It creates the guard unless that `exists`."""
+    return Put(GUARD, name, None if exists else b"")

@@ -84,7 +84,7 @@ SCHEDULE_GUARD: Final = "cron"
 """The id of the `guard` entry that tells the leader to read the cron entries again.
 
 It is bumped when an entry is written, paused or removed, when a debounced job is new or due sooner, and by a replacing
-push. Stores return its version in the field `entries`.
+push. Stores return its version in the field `entries`. Its data belongs to `core/scheduling/cron_index.py`.
 """
 OF_USERS: Final = (
     STEP,
@@ -159,6 +159,10 @@ KINDS: Final = {
     "census": Kind(Owner.CLUSTER, End.AGE, _HOUR_MS),
     "change": Kind(Owner.CLUSTER, End.AGE, CHANGE_TTL_MS),
     "cron": Kind(Owner.CLUSTER, End.OPERATOR),
+    "cron_next": Kind(Owner.CLUSTER, End.OPERATOR),
+    "cron_list": Kind(Owner.CLUSTER, End.OPERATOR),
+    "cron_request": Kind(Owner.CLUSTER, End.AFTER_USE),
+    "job_options": Kind(Owner.CLUSTER, End.REPLACED),
     "revoked": Kind(Owner.CLUSTER, End.OPERATOR),
     CELERY_RESULT: Kind(Owner.JOB, End.AGE, _HOUR_MS),  # the pruner deletes most sooner, a few at a time
     CELERY_CHORD: Kind(Owner.JOB, End.AGE, 0),

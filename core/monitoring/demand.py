@@ -21,8 +21,8 @@ from callboard.core.monitoring.waits import count_runnable, read_keys
 from callboard.core.records import JobState, ListHead, PageMark
 from callboard.core.scheduling import debounce
 from callboard.core.scheduling.cron import next_after, parse
+from callboard.core.scheduling.cron_reads import due_schedules
 from callboard.core.scheduling.opening_hours import closed_of, openings
-from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import states_of
 from callboard.core.storage.key_lists import serial_of_list, spec_of
@@ -47,17 +47,19 @@ def demand(store: JobStore, queues: Sequence[str] | None, has_leader: Callable[[
         return jobs
     now_ms = store.store_now_ms()
     timed = queues_due(store, now_ms)
-    ticks = [row for row in read_schedules(store) if is_tick_due(row, now_ms)]
+    due = due_schedules(store, now_ms, PAGE_MAX)
+    ticks = [row for row in due.rows if is_tick_due(row, now_ms)]
     debounced = debounce.due_queues(store, PAGE_MAX)
     if any(queues is None or queue in queues for queue in (*debounced, *(row.job.queue for row in ticks))):
         return 1
     if waiting and (
-        any(not waiting.isdisjoint(due) for due in timed)
+        any(not waiting.isdisjoint(some) for some in timed)
         or _awaits_admission(store, waiting)
         or any(group.queue in waiting for group in store.unroutable_jobs().groups)
     ):
         return 1
-    is_unknown = any(len(due) >= PAGE_MAX for due in (*timed, debounced)) or any(row.steps for row in ticks)
+    is_cut = due.next is not None or any(len(some) >= PAGE_MAX for some in (*timed, debounced))
+    is_unknown = is_cut or any(row.steps for row in ticks)
     return int((is_unknown or needs_leader(store)) and not has_leader())
 
 

@@ -17,9 +17,9 @@ from callboard.core.monitoring.demand import is_tick_due, needs_leader, queues_d
 from callboard.core.monitoring.waits import is_runnable_within
 from callboard.core.records import ListHead, WaitingCount
 from callboard.core.scheduling import debounce
+from callboard.core.scheduling.cron_reads import due_schedules, upcoming_schedules
 from callboard.core.scheduling.opening_hours import closed_of, openings
 from callboard.core.scheduling.schedule import due
-from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.wait_lists import ADMIT_LATER, LATER
 from callboard.core.text.printable import span
 
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import QueueCounts, SessionView
 
+_ENTRIES_MAX: Final = 100
 _RATE_WAIT_S: Final = 10.0
 """The longest wait for a rate that still counts as due. It is below `burst.LEADER_S`, after which a burst gives up."""
 
@@ -52,7 +53,7 @@ def read_due_work(store: JobStore, own: SessionView, ahead_s: float) -> DueWork:
     now_ms = store.store_now_ms()
     # In the order in which work moves, so that none slips between two reads.
     is_leaders_turn = (
-        any(is_tick_due(row, now_ms) for row in read_schedules(store))
+        any(is_tick_due(row, now_ms) for row in due_schedules(store, now_ms, _ENTRIES_MAX).rows)
         or bool(debounce.due_queues(store, 1))
         or needs_leader(store, now_ms + round(ahead_s * 1000))
         or any(queues_due(store, now_ms))
@@ -109,7 +110,7 @@ def _describe_next(store: JobStore) -> Iterator[str]:
     for entry in store.read_entries([InList(debounce.DEBOUNCE, limit=1)]).entries[0]:
         yield f"the next debounced job is due in {span(max(entry.position - now_ms, 0))}"
     ticks_ms: dict[str, int] = {}
-    for row in read_schedules(store):
+    for row in upcoming_schedules(store, _ENTRIES_MAX).rows:
         with suppress(InvalidSchedule):  # the Scheduler has logged it
             if (next_ms := due(row, now_ms).next_ms) is not None:
                 ticks_ms[row.name] = next_ms

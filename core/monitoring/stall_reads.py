@@ -17,8 +17,8 @@ from callboard.core.monitoring.waits import sample_runnable
 from callboard.core.records import JobState, ListHead
 from callboard.core.scheduling import debounce
 from callboard.core.scheduling.cron import next_after, parse
+from callboard.core.scheduling.cron_reads import upcoming_schedules
 from callboard.core.scheduling.opening_hours import closed_of, openings
-from callboard.core.scheduling.stored_cron import read_schedules
 from callboard.core.storage.permits import is_prefetched, is_promoted
 from callboard.core.storage.wait_lists import ADMIT_LATER, LATER
 
@@ -137,7 +137,7 @@ def _in_lists(store: JobStore, counts: Sequence[QueueCounts], now_ms: int) -> It
 def _not_pushed(store: JobStore, bounded: Collection[str]) -> Iterator[DueJob]:
     """Yield the jobs that the leader pushes: debounced ones, and cron ticks. A full queue may put them off."""
     found = [DueJob(queue, "", due_ms, "leader") for queue, due_ms in debounce.due_times(store, _JOBS_MAX)]
-    for row in read_schedules(store):
+    for row in upcoming_schedules(store, _JOBS_MAX).rows:
         with suppress(InvalidSchedule):  # no node could fire it, and the Scheduler has logged that
             tick_ms = None if row.paused else next_after(parse(row.cron, row.timezone), row.last_tick_ms)
             if tick_ms is not None and not row.unreadable:

@@ -20,7 +20,7 @@ class Pauses(NamedTuple):
 
     Attributes:
         entries: The new entries that begin paused.
-        removed_jobs: The jobs that have lost a paused entry and got no new one, oldest first.
+        removed_jobs: The jobs that have lost a paused entry, and have neither a new nor a running one. Oldest first.
     """
 
     entries: set[str]
@@ -39,12 +39,14 @@ def inherited_pauses(
         removed_jobs: As the last sync has returned them.
     """
     running = {_job_of(name) for name, paused in is_paused.items() if not paused}
-    lost = dict.fromkeys([*removed_jobs, *(_job_of(name) for name in removed if is_paused[name])])
+    earlier = (job for job in removed_jobs if job not in running)
+    lost = dict.fromkeys([*earlier, *(_job_of(name) for name in removed if is_paused[name])])
     paused_jobs = ({_job_of(name) for name in is_paused} - running).union(lost) - {""}
-    renewed = {_job_of(name) for name in added}
+    still_running = (name for name, paused in is_paused.items() if not paused and name not in removed)
+    settled = set(map(_job_of, (*added, *still_running)))
     return Pauses(
         {name for name in added if _job_of(name) in paused_jobs},
-        [job for job in lost if job and job not in renewed][-_REMOVED_MAX:],
+        [job for job in lost if job and job not in settled][-_REMOVED_MAX:],
     )
 
 

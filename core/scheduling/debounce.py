@@ -23,12 +23,12 @@ from callboard.core.body import may_have_tags
 from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import FRAME_MAX_BYTES, decode, decode_or_none, encode
 from callboard.core.errors import CodecError, PushOutcomeUnknown, QueueFull, StoreUnavailable, WriteOutcomeUnknown
-from callboard.core.kv.compare_and_set import decide_and_write, move_guard
+from callboard.core.kv.compare_and_set import ask_guard, decide_and_write, touch_guard
 from callboard.core.kv.kinds import DEBOUNCED, SCHEDULE_GUARD
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
 from callboard.core.records import CancelResult, JobRecord, JobState
-from callboard.core.scheduling.stored_cron import job_data, job_in
+from callboard.core.scheduling.cron_format import job_data, job_in
 from callboard.core.storage.key_lists import is_of_tenant
 from callboard.core.storage.unique_keys import bare_key, suffix_of
 
@@ -99,7 +99,7 @@ def push(
     second = key + suffix_of(job.name)
 
     def decide(found: Found) -> tuple[Change | None, str]:
-        plain, named, *requests = found.entries
+        guard, plain, named, *requests = found.entries
         if requests and requests[0]:
             return None, requests[0][0].data.decode(errors="replace")
         holder = _head(plain[0]) if plain else None
@@ -118,7 +118,7 @@ def push(
             Put(DEBOUNCED, head.job_id, data, entry_id),
         ]
         if not own or at_ms < own[0].position:  # else the leader checks in time, and sees the new due time
-            writes.append(move_guard(SCHEDULE_GUARD))
+            writes.append(touch_guard(SCHEDULE_GUARD, exists=bool(guard)))
         expects = [Expect(DEBOUNCE, entry_id, own[0].version if own else ABSENT)]
         if entry_id == key:
             expects.append(Expect(DEBOUNCE, second, ABSENT))
@@ -133,7 +133,7 @@ def push(
             expects.append(Expect(REQUEST, request_id, ABSENT))
         return Change(writes, expects), head.job_id
 
-    asks: list[ByIds | InList] = [ByIds(DEBOUNCE, [key]), ByIds(DEBOUNCE, [second])]
+    asks: list[ByIds | InList] = [ask_guard(SCHEDULE_GUARD), ByIds(DEBOUNCE, [key]), ByIds(DEBOUNCE, [second])]
     if request_id is not None:
         asks += [ByIds(REQUEST, [request_id]), InList(REQUEST, limit=_PART, last=None)]
     return _write_push(store, key, asks, decide)
@@ -309,7 +309,7 @@ def reschedule(store: KvStore, job_id: str, at_ms: int) -> bool:
         (own,) = found.entries
         if not own or (head := _head(own[0])) is None or head.job_id != job_id:
             return None, False
-        writes = [Put(DEBOUNCE, key, None, position=at_ms), move_guard(SCHEDULE_GUARD)]
+        writes = [Put(DEBOUNCE, key, None, position=at_ms), touch_guard(SCHEDULE_GUARD)]
         return Change(writes, [Expect(DEBOUNCE, key, own[0].version)]), True
 
     return decide_and_write(store, [ByIds(DEBOUNCE, [key])], decide, f"the debounced job of {key!r}", durable=True)

@@ -6,13 +6,20 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import NotFound
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.text.printable import first_names
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from callboard.core.kv.store import KvStore
 
 _NAMES_SHOWN: Final = 10
+
+
+def stored_name(store: KvStore, name: str) -> str:
+    """Return `full_name` among a store's entries. The others are read only if none has exactly this name."""
+    return name if read_schedules(store, [name]) else full_name(name, [row.name for row in read_schedules(store)])
 
 
 def full_name(name: str, known: Sequence[str]) -> str:

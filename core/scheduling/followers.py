@@ -27,7 +27,7 @@ from callboard.core.kv.values import Change, Drop, Put
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState, UniqueUntil
 from callboard.core.scheduling import replace as replacing
-from callboard.core.scheduling.stored_cron import job_data, job_in
+from callboard.core.scheduling.cron_format import job_data, job_in
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.job_states import in_parts
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, cast
 
@@ -10,8 +11,8 @@ from callboard.core.checks import name_of, seconds, text
 from callboard.core.definitions.job_spec import CronEntry
 from callboard.core.definitions.ownership import APP_PREFIX
 from callboard.core.errors import InvalidArgument, InvalidSchedule
-from callboard.core.scheduling.cron import LINE_MAX, check_steps, parse
-from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S, check_policy
+from callboard.core.scheduling.cron import LINE_MAX, read_expression, split_zone
+from callboard.core.scheduling.schedule import DEFAULT_MISSED, DEFAULT_WINDOW_S, check_policy
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -36,12 +37,12 @@ class Cron:
 
     Args:
         line: A cron expression (minute, hour, day of month, month, day of week), an alias such as `@daily`, or an
-            interval such as `@every 30s`.
+            interval such as `@every 30s`. It may begin with its zone: `CRON_TZ=Europe/Berlin 0 6 * * *`.
         timezone: An IANA name. Defaults to UTC or, in a Django project, to its TIME_ZONE.
-        missed: The policy for ticks missed while there was no leader. "skip" (the default) and "all" fire every tick
-            that is still within `window`; "once" fires only the latest.
-        window: The time by which a tick may be late, in seconds or as a timedelta. Defaults to 60 seconds for "skip",
-            and to a day otherwise.
+        missed: The policy for ticks missed while there was no leader. "once" (the default) fires the latest; "skip"
+            and "all" fire every tick that is still within `window`.
+        window: The time by which a tick may be late, in seconds or as a timedelta. Defaults to any time for "once",
+            60 seconds for "skip", and a day for "all".
 
     Raises:
         InvalidSchedule: The expression is malformed or never fires, or the time zone or policy is unknown.
@@ -50,7 +51,7 @@ class Cron:
 
     line: str
     timezone: str = _UTC
-    missed: str = "skip"
+    missed: str = DEFAULT_MISSED
     window: float | timedelta | None = None
 
     def __post_init__(self) -> None:
@@ -71,17 +72,20 @@ class Cron:
             InvalidSchedule: `zone` is needed and unknown.
             InvalidArgument: The entry's name would be invalid or exceed 200 characters.
         """
-        line = self.line
-        if isinstance(line, str):  # pyright: ignore[reportUnnecessaryIsInstance] # users may give anything
-            line = line.replace("\t", " ")  # as a crontab has it
-        read = parse(
-            text(line, "a cron expression", LINE_MAX), zone if isinstance(self.timezone, _Unset) else self.timezone
-        )
-        check_steps(read)
-        window_s = DEFAULT_WINDOW_S[check_policy(self.missed)]
-        if self.window is not None:
-            window_s = seconds(self.window, "window", above_zero=True)
-        return CronEntry(entry_name(job, self.line), read.line, read.timezone, self.missed, window_s)
+        timezone = None if isinstance(self.timezone, _Unset) else self.timezone
+        timing = timing_of(self.line, timezone, zone, self.missed, self.window)
+        return CronEntry(entry_name(job, self.line), *timing)
+
+
+def timing_of(
+    line: str, timezone: str | None, default_zone: str, missed: str, window: float | timedelta | None
+) -> tuple[str, str, str, float]:
+    """Validate when an entry fires, and return its expression, zone, policy and window. Raises as `Cron` does."""
+    if isinstance(line, str):  # pyright: ignore[reportUnnecessaryIsInstance] # users may give anything
+        line = re.sub(r"[\t\r\n]", " ", line)  # as a crontab has it
+    read = read_expression(text(line, "a cron expression", LINE_MAX), timezone, default_zone)
+    window_s = DEFAULT_WINDOW_S[check_policy(missed)] if window is None else seconds(window, "window", above_zero=True)
+    return read.line, read.timezone, check_policy(missed), window_s
 
 
 def entries_of(job: str, given: object, zone: str = "UTC") -> tuple[CronEntry, ...]:
@@ -104,7 +108,7 @@ def entries_of(job: str, given: object, zone: str = "UTC") -> tuple[CronEntry, .
 
 def entry_name(job: str, line: str) -> str:
     """Return a readable entry name: `report@0_9_any_any_any`, `report@daily`. Raises InvalidArgument if too long."""
-    spelled = " ".join(line.split()).translate(_SPELLED)
+    spelled = " ".join(split_zone(line)[1].split()).translate(_SPELLED)
     return name_of(f"{job}{'' if spelled.startswith('@') else '@'}{spelled}", "name")
 
 

@@ -15,7 +15,7 @@ from callboard.core.durable.children import ancestors_of
 from callboard.core.errors import Conflict, WriteOutcomeUnknown
 from callboard.core.execution.run_entries import TOPIC, put_saga
 from callboard.core.job import job_here
-from callboard.core.kv.compare_and_set import TRIES_MAX, move_guard
+from callboard.core.kv.compare_and_set import TRIES_MAX, touch_guard
 from callboard.core.kv.kinds import DATA, REPLACING, SCHEDULE_GUARD
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Move, Put
@@ -74,7 +74,7 @@ def _write(store: JobStore, jobs: Sequence[NewJob]) -> int:
         if (caller := job_here()) is None
         else Pusher(flow_of([caller.job_id, *ancestors_of(store, caller.job_id)][-1]), caller.job_id, caller.token)
     )
-    change = replacements.with_requests(Change([move_guard(SCHEDULE_GUARD)], jobs=jobs, fresh=True), pusher)
+    change = replacements.with_requests(Change([touch_guard(SCHEDULE_GUARD)], jobs=jobs, fresh=True), pusher)
     for may_be_reused in (len(jobs) > 1, False):
         with suppress(Conflict):
             store.apply_changes([change], durable=True)

@@ -1,19 +1,19 @@
 """The decision which ticks of a cron entry fire now. The Scheduler applies it by compare-and-set on `last_tick`.
 
-A tick may fire up to `window_s` after its time, because the scheduler polls and a failover takes seconds. An older one
-is missed permanently. Of the ticks within the window:
+A tick may fire up to `window_s` after its time. An older one is missed permanently. Of the ticks within the window:
+- "once", the default, fires only the newest. Its default window has no end.
 - "skip" and "all" fire every one, oldest first. They differ only in the default window: 60 s for "skip" (a failover,
   not an outage), a day for "all".
-- "once" fires only the newest. Its default window is a day.
 
-Ticks up to `last_tick` are decided and never fire again, even if the clock goes back. Ticks that come due while the
-entry is paused never fire either, whatever its policy.
+Ticks up to `last_tick` are decided. If the clock is set back, the leader moves `last_tick` with it, and `fired_spans`
+keeps the ticks that have fired from firing again. Ticks that come due while the entry is paused never fire.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -25,12 +25,19 @@ from callboard.core.errors import CodecError, InvalidSchedule
 from callboard.core.records import Tick
 from callboard.core.scheduling.cron import newest_tick, next_after, parse, ticks_between
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.text.printable import span
 
 if TYPE_CHECKING:
     from callboard.core.records import NewJob, ScheduleRow
 
-DEFAULT_WINDOW_S: Final = {"skip": 60.0, "once": 86_400.0, "all": 86_400.0}
+DEFAULT_WINDOW_S: Final = {"skip": 60.0, "once": float(DELAY_MAX_S), "all": 86_400.0}
 """Policies for missed ticks, and the window of each where none is given, in seconds."""
+DEFAULT_MISSED: Final = "once"
+AHEAD_MAX_MS: Final = 60_000
+"""The time by which a last tick may be ahead of the store's clock before it is moved back."""
+_FIRED_BEFORE: Final = "it has fired before the store's clock was set back"
+_SPANS_MAX: Final = 8
+_SPANS_KEPT: Final = 4
 STEPS_MAX: Final = 100
 """The maximum ticks fired per decision (one for a workflow). The next decision follows at once with the rest."""
 MISSED_MAX: Final = 1_000
@@ -74,12 +81,6 @@ def check_policy(missed: str) -> str:
     return missed
 
 
-def in_burst(row: ScheduleRow) -> ScheduleRow:
-    """Return an entry as a node with `--burst` reads it. By the default policy, it would miss nearly every tick."""
-    is_default = row.missed == "skip" and row.window_s == DEFAULT_WINDOW_S["skip"]
-    return row._replace(missed="once", window_s=DEFAULT_WINDOW_S["once"]) if is_default else row
-
-
 def due(row: ScheduleRow, now_ms: int) -> Decision:
     """Decide which ticks fire now.
 
@@ -120,13 +121,65 @@ def due(row: ScheduleRow, now_ms: int) -> Decision:
         passed_until = too_late
     missed = len(ticks_between(cron, last, passed_until, MISSED_MAX))
     passed = newest_tick(cron, last, passed_until) if missed and not fires else None
-    steps = _steps(last, fires) if passed is None else (TickStep(last, passed, fires=False),)
+    steps = _steps(row, fires) if passed is None else (TickStep(last, passed, fires=False),)
     return Decision(steps, missed, next_after(cron, steps[-1].tick_ms if steps else last))
 
 
-def _steps(last: int, fires: tuple[int, ...]) -> tuple[TickStep, ...]:
+def _steps(row: ScheduleRow, ticks: tuple[int, ...]) -> tuple[TickStep, ...]:
     """Chain one compare-and-set per tick. The first also skips the ticks missed before it."""
-    return tuple(TickStep(before, tick, fires=True) for before, tick in zip((last, *fires), fires, strict=False))
+    return tuple(
+        TickStep(before, tick, fires=not _has_fired(row, tick))
+        for before, tick in zip((row.last_tick_ms, *ticks), ticks, strict=False)
+    )
+
+
+def _has_fired(row: ScheduleRow, tick_ms: int) -> bool:
+    return any(first <= tick_ms <= last for first, last in row.fired_spans)
+
+
+def skips_of(row: ScheduleRow, decision: Decision) -> dict[str, int]:
+    """Return the number of a decision's ticks that don't fire, by reason."""
+    has_newer = row.missed == "once" and any(step.fires for step in decision.steps)
+    skips = {
+        "a later tick fires in its place" if has_newer else _too_late(row): decision.missed,
+        _FIRED_BEFORE: sum(_has_fired(row, step.tick_ms) for step in decision.steps),
+    }
+    return {reason: ticks for reason, ticks in skips.items() if ticks}
+
+
+def _too_late(row: ScheduleRow) -> str:
+    return f"it is over {span(round(row.window_s * 1000))} late"
+
+
+def after_firing(row: ScheduleRow, tick_ms: int) -> ScheduleRow:
+    """Return an entry with this tick among its `fired_spans`.
+
+    Beyond their limit, the two older spans with the shortest gap become one. So a jump of the clock stays known.
+    """
+    spans = sorted([*row.fired_spans, (tick_ms, tick_ms)])
+    at = spans.index((tick_ms, tick_ms))
+    with suppress(InvalidSchedule):  # then it begins a span of its own
+        if at and (next_after(parse(row.cron, row.timezone), spans[at - 1][1]) or 0) >= tick_ms:
+            spans[at - 1 : at + 1] = [(spans[at - 1][0], max(tick_ms, spans[at - 1][1]))]
+    if len(spans) > _SPANS_MAX:
+        gaps = [at for at in range(1, len(spans)) if not spans[at - 1][1] <= tick_ms < spans[at][0]][:-_SPANS_KEPT]
+        at = min(gaps, key=lambda at: spans[at][0] - spans[at - 1][1])
+        spans[at - 1 : at + 1] = [(spans[at - 1][0], max(spans[at - 1][1], spans[at][1]))]
+    return row._replace(fired_spans=tuple(spans))
+
+
+def rewound(row: ScheduleRow, now_ms: int) -> ScheduleRow:
+    """Return an entry that goes on from now, if its last tick is ahead of the clock."""
+    if row.fired_ms is not None and not _has_fired(row, row.fired_ms):  # a leader of the last release has fired it
+        row = after_firing(row, row.fired_ms)
+    return row._replace(last_tick_ms=min(row.last_tick_ms, now_ms))
+
+
+def last_run(row: ScheduleRow) -> tuple[int, str] | None:
+    """Return the time and the id of the last job that an entry has made, at a tick or by hand."""
+    if (run := row.manual_run) is not None and run.after_ms == (row.fired_ms or 0):
+        return run.at_ms, run.job_id
+    return None if row.fired_ms is None else (row.fired_ms, tick_job_id(row.name, row.fired_ms))
 
 
 def overdue(row: ScheduleRow, now_ms: int) -> tuple[NewJob, ...]:
@@ -171,7 +224,9 @@ def job_name(job: NewJob) -> str:
 def ticks_of(row: ScheduleRow, decision: Decision) -> list[Tick]:
     """Convert a decision into ticks, which the store applies in order."""
     return [
-        Tick(row.name, step.last_tick_ms, step.tick_ms, tick_jobs(row, step.tick_ms) if step.fires else ())
+        Tick(row.name, step.last_tick_ms, step.tick_ms, tick_jobs(row, step.tick_ms))
+        if step.fires
+        else Tick(row.name, *step[:2], reason=_FIRED_BEFORE if _has_fired(row, step.tick_ms) else _too_late(row))
         for step in decision.steps
     ]
 
@@ -197,7 +252,7 @@ def tick_of(job_id: str) -> datetime | None:
 
 
 def next_tick(entry: ScheduleRow, now_ms: int) -> int | None:
-    """Return the time at which an entry fires next, or None if it won't. Raises InvalidSchedule."""
+    """Return an entry's first tick after now, or None if it won't fire. Raises InvalidSchedule."""
     if entry.paused or entry.unreadable:
         return None
     return next_after(parse(entry.cron, entry.timezone), max(entry.last_tick_ms, now_ms))

@@ -30,8 +30,9 @@ from callboard.core.events import LEFT_OUT
 from callboard.core.execution.result import decode_result
 from callboard.core.messages import PushJobs
 from callboard.core.records import JobState, NewJob, ScheduleRow
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.scheduling.schedule import due
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule, reseal_schedule
 from callboard.core.storage.payload_keys import PayloadKeys
 
 VARIABLE = "CALLBOARD_PAYLOAD_KEY"
@@ -358,3 +359,13 @@ def test_a_schedule_that_is_added_again_while_keys_change_is_the_new_keys(url, b
         changed = row._replace(cron="0 4 * * *", last_tick_ms=5_000)
         put_schedule(sealed(inner, PayloadKeys.of(between)), changed)
         assert read_schedules(sealed(inner, PayloadKeys([KEY]))) == (changed,)
+
+
+def test_a_resealed_schedule_needs_only_the_new_key():
+    inner = MemoryStore(100, SystemClock())
+    row = ScheduleRow("nightly", "0 3 * * *", "UTC", "skip", 60.0, _job("echo", "x"), 1_000)
+    put_schedule(sealed(inner, PayloadKeys([OTHER])), row)
+    with pytest.raises(CodecError, match="another payload key"):
+        reseal_schedule(sealed(inner, PayloadKeys([KEY])), "nightly")
+    reseal_schedule(sealed(inner, PayloadKeys([KEY, OTHER])), "nightly")
+    assert read_schedules(sealed(inner, PayloadKeys([KEY]))) == (row,)

@@ -16,7 +16,7 @@ from side_cluster import DEADLINE_S, NEW, OLD, PROGRAMS, Cluster
 from upgradekit import reports
 
 import callboard
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
 
 pytestmark = pytest.mark.slow
 

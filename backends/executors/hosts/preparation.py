@@ -59,7 +59,7 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     watch_sleep()
     output.install()
     check_store = providers.watch_app_store() if is_first else list[str]
-    unmatched = import_app(source.modules, source.path)
+    import_app(source.modules, source.path)
     store_warnings = check_store()  # before the hooks, which must not run for a node that begins again
     surroundings.watch_loaded()
     warnings, unmarked_hooks = start_node(AsyncRunner().run, is_first=is_first, skipped=source.skipped_hooks)
@@ -73,7 +73,7 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     surroundings.watch_loaded()
     specs = registry.specs()
     if is_first:
-        warnings += [*unmatched, *store_warnings]
+        warnings += store_warnings
         warnings += misspelt_queues(source.queues, {spec.options.queue for spec in specs})
     event_job()  # after the specs, as it is not one of the app's jobs
     if any(has_own_type(kind) for spec in specs for kind in spec.types.values()):

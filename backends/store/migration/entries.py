@@ -12,7 +12,7 @@ from callboard.core.execution.slots import desired_puts, draining_put
 from callboard.core.limits.stored_admission import put_limit, put_spent
 from callboard.core.monitoring.minutes import minute_put
 from callboard.core.records import Backoff, Desired, KeyLimit, MinuteEntry, NewJob, ScheduleRow, UniqueUntil
-from callboard.core.scheduling.stored_cron import entry_put
+from callboard.core.scheduling.cron_format import entry_put
 from callboard.core.storage.ids import id_in_step
 from callboard.core.workflows.stored_plans import put_plan, put_result
 

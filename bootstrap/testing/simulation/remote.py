@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.records import Characteristics, outcomes_in
-from callboard.core.scheduling.stored_cron import CRON
+from callboard.core.scheduling.cron_format import CRON
 
 from .announcing_store import AnnouncingStore
 from .checks import FENCED

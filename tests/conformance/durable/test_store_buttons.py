@@ -20,7 +20,7 @@ from callboard.core.limits.stored_admission import read_key_limits
 from callboard.core.monitoring.changes import read_changes
 from callboard.core.monitoring.versions import Started, record_version
 from callboard.core.records import PoolReport, QueueShare
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.web.commands import COMMANDS
 
 if TYPE_CHECKING:

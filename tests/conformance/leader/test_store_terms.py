@@ -10,7 +10,8 @@ from storekit import Rig, claim, job
 
 from callboard.core.errors import StaleEpoch, TermRefused
 from callboard.core.records import Assignment, Epoch, FenceView, JobState, Plan, ScheduleRow
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -12,7 +12,7 @@ from callboard import Conflict, Duplicate, InvalidArgument, Unique
 from callboard.core.codec import decode, encode
 from callboard.core.kv.values import KvEntry
 from callboard.core.records import ScheduleRow
-from callboard.core.scheduling.stored_cron import entry_of, entry_put
+from callboard.core.scheduling.cron_format import entry_of, entry_put
 from callboard.queue import Queue
 
 

@@ -17,8 +17,9 @@ from callboard.core.errors import Conflict, PushOutcomeUnknown, QueueFull, Store
 from callboard.core.kv.kinds import DATA, REPLACING
 from callboard.core.records import QueueLimits
 from callboard.core.scheduling import replace
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.cron_ticks import fire_ticks
 from callboard.core.scheduling.schedule import due, ticks_of
-from callboard.core.scheduling.stored_cron import fire_ticks, read_schedules
 
 MAIN = Unique("build:main", replace=True)
 UNDONE = []

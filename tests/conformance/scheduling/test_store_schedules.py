@@ -14,17 +14,11 @@ from callboard.core.errors import Conflict, QueueFull
 from callboard.core.kv import compare_and_set
 from callboard.core.kv.values import ByIds, Change
 from callboard.core.records import Backoff, JobState, NewJob, ScheduleRow, Tick
+from callboard.core.scheduling.cron_format import CRON, entry_put
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.cron_ticks import fire_ticks
 from callboard.core.scheduling.job_cron import entry_name
-from callboard.core.scheduling.stored_cron import (
-    CRON,
-    entry_put,
-    fire_ticks,
-    put_schedule,
-    read_schedules,
-    remove_schedule,
-    set_schedule_paused,
-    sync_schedules,
-)
+from callboard.core.scheduling.stored_cron import put_schedule, remove_schedule, set_schedule_paused, sync_schedules
 
 TEMPLATE = NewJob(
     "nightly",
@@ -212,6 +206,13 @@ def test_a_pause_of_one_of_a_jobs_entries_passes_only_to_the_one_that_replaces_i
     assert deploy(rig, "@weekly", "@every 5m") == [False, True]
 
 
+def test_a_pause_that_was_removed_with_its_entry_passes_to_no_later_one(rig: Rig):
+    deploy(rig, "@daily", "@hourly")
+    set_schedule_paused(rig.store, "report@hourly", paused=True)
+    assert deploy(rig, "@daily") == [False]
+    assert deploy(rig, "@weekly") == [False]
+
+
 def test_an_entry_with_a_chosen_name_passes_its_pause_to_no_other(rig: Rig):
     sync_schedules(rig.store, "shop", [ROW._replace(name="report@acme", program="shop")])
     set_schedule_paused(rig.store, "report@acme", paused=True)
@@ -272,12 +273,14 @@ def test_a_removed_entry_does_not_fire(rig: Rig):
     assert rig.state("tick") is None
 
 
-def test_a_tick_whose_unique_job_still_runs_is_fired_without_a_second_one(rig: Rig):
+def test_a_tick_whose_unique_job_still_runs_is_skipped(rig: Rig):
     put_schedule(rig.store, ROW)
     rig.push("first", unique="report")
     assert fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [replace(TEMPLATE, id="tick")]) is True
     assert rig.state("tick") is None
-    assert last_tick(rig) == 2_000
+    (row,) = read_schedules(rig.store)
+    assert (row.last_tick_ms, row.fired_ms) == (2_000, None)
+    assert row.skipped == (2_000, "another job holds the unique key 'report'")
 
 
 def test_a_tick_into_a_full_store_is_not_spent(rig: Rig):

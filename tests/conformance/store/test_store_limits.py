@@ -8,7 +8,8 @@ from storekit import BOOM, Rig, job
 
 from callboard.core.errors import InvalidArgument, QueueFull
 from callboard.core.records import JobState, OutcomeKind, QueueLimits, ScheduleRow
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule
 
 
 def limit(rig: Rig, max_depth: int | None = None, aging_s: float | None = None, queue: str = "q") -> None:

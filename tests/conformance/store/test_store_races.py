@@ -23,7 +23,8 @@ from callboard.core.records import (
     Released,
     ScheduleRow,
 )
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, sync_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule, sync_schedules
 
 
 @pytest.fixture

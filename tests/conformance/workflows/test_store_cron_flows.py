@@ -13,8 +13,10 @@ from callboard.actors.admin.commands import execute
 from callboard.core.errors import PayloadTooLarge
 from callboard.core.kv.values import InList
 from callboard.core.messages import RunSchedule
+from callboard.core.scheduling.cron_format import CRON
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.cron_ticks import fire_ticks
 from callboard.core.scheduling.schedule import due, ticks_of
-from callboard.core.scheduling.stored_cron import CRON, fire_ticks, read_schedules
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -53,7 +55,7 @@ def tick(rig: Rig, after_s: float) -> list[str]:
 
 def test_each_tick_and_each_run_now_is_a_workflow_of_its_own(days: Days):
     with callboard.Scheduler(days.queue) as scheduler:
-        assert scheduler.add(night(), "@every 30s") == "night@every_30s"
+        assert scheduler.add(night(), "@every 30s", missed="all") == "night@every_30s"
         assert [(one.job, one.arguments) for one in scheduler.list()] == [("night", {})]
     ids = [*tick(days.rig, 60), *tick(days.rig, 0), "now"]
     execute(days.rig.store, RunSchedule("night@every_30s", "now"))

@@ -14,7 +14,7 @@ from ownworkerkit import Program, own_worker
 from servers import shared
 from stored_data import FILES, PAYLOAD_KEY, load
 
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 

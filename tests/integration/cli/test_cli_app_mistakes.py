@@ -123,6 +123,25 @@ def test_a_pattern_imports_only_what_matches(place, pattern):
     assert "2 job(s): mail, pack" in place.run("doctor", "--app", pattern).out
 
 
+@pytest.mark.parametrize(("pattern", "says"), [("store.*.tasks", "no module matches"), ("gone.*.jobs", "gone")])
+def test_a_pattern_without_a_match_is_a_failed_import(place, pattern, says):
+    write(place, {"store/__init__.py": "", "store/mails/jobs.py": ""})
+    done = place.run("node", "--burst", "--app", pattern)
+    assert done.code != 0
+    assert says in done.err
+
+
+def test_a_pattern_finds_jobs_in_every_folder_of_its_package(place):
+    write(
+        place,
+        {
+            "store/__init__.py": "__path__.append('plugins')",
+            "plugins/mails/jobs.py": "import callboard\n@callboard.job\ndef mail(): pass",
+        },
+    )
+    assert "1 job(s): mail" in place.run("doctor", "--app", "store.*.jobs").out
+
+
 def test_a_recursive_pattern_is_refused(place):
     assert "one * for each level" in place.run("push", "mail", "--app", "store.**.jobs").err
 
@@ -137,11 +156,10 @@ def test_a_node_logs_each_warning_once(place, start_method):
             "node.env": f"CALLBOARD_PAYLOAD_KEY='{KEY}'",
         },
     )
-    args = "--app", "store.*.tasks", "--start-method", start_method, "--env-file", "node.env"
+    args = "--start-method", start_method, "--env-file", "node.env"
     args += "--store", "sqlite:///callboard.db"
     with place.node(*args, app="store.*.jobs") as node:
         place.ok("push", "mail", "--env-file", "node.env")
         place.until("the job has run", lambda _: place.ok("jobs", "--state", "completed").count("mail"))
     log = str(node.events + node.other)
-    texts = "orders.db", "no module matches"
-    assert {text: log.count(text) for text in texts} == dict.fromkeys(texts, 1)
+    assert log.count("orders.db") == 1

@@ -17,7 +17,8 @@ import callboard
 from callboard.client import Client
 from callboard.core.body import read_body
 from callboard.core.records import NewJob, ScheduleRow, TermClaim
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule
 
 
 @pytest.fixture

@@ -19,7 +19,8 @@ from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.limits.stored_admission import read_key_limits
 from callboard.core.messages import ADMIN_COMMANDS, AskStatus, Done, OrderGiven, RetryJobs, encode_message
 from callboard.core.records import NewJob, ScheduleRow
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule
 from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.messages import PushJobs, SetPaused
 

@@ -24,7 +24,7 @@ from callboard.config.stores import open_cluster, open_store
 from callboard.core.config import PoolConfig
 from callboard.core.messages import AskStatus, Notified
 from callboard.core.records import QueueShare
-from callboard.core.scheduling.stored_cron import CRON
+from callboard.core.scheduling.cron_format import CRON
 from callboard.runtime.node import Node
 
 JOBS = 2_000

@@ -14,7 +14,8 @@ from callboard.config.stores import migrate_store
 from callboard.core.celery_broker import results
 from callboard.core.kv.kinds import CELERY_RESULT
 from callboard.core.kv.values import ByIds
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, remove_schedule
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule, remove_schedule
 
 WAIT_S = 90
 APP = """

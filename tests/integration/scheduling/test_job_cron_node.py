@@ -6,8 +6,9 @@ import pytest
 from clikit import Place
 
 import callboard
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.scheduling.schedule import tick_job_id
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, remove_schedule
+from callboard.core.scheduling.stored_cron import put_schedule, remove_schedule
 
 APP = """
 import callboard

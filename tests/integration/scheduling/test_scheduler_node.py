@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING
 
 import callboard
 from callboard.core.records import JobState
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.scheduling.schedule import tick_job_id
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,9 +10,11 @@ import pytest
 
 import callboard
 from callboard import InvalidSchedule, Scheduler, SchedulerConfig, testing
+from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import InvalidArgument, UnknownOption, UsageError
 from callboard.core.records import Backoff, JobState
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules, remove_schedule
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule, remove_schedule
 
 
 @callboard.job(queue="reports", max_attempts=5)
@@ -70,7 +72,7 @@ def test_an_entry_in_the_store_says_everything(queue: callboard.Queue):
     assert (row.job.priority, row.job.timeout_s, row.job.backoff) == (4, 9, Backoff(1.0, 2.0))
 
 
-@pytest.mark.parametrize(("missed", "window_s"), [("skip", 60), ("once", 86_400), ("all", 86_400)])
+@pytest.mark.parametrize(("missed", "window_s"), [("skip", 60), ("once", DELAY_MAX_S), ("all", 86_400)])
 def test_each_policy_has_its_window(queue: callboard.Queue, missed: str, window_s: float):
     with Scheduler(queue) as scheduler:
         scheduler.add(sched_report.bind(), "0 9 * * *", missed=missed)
@@ -134,6 +136,29 @@ def test_the_same_job_with_other_arguments_needs_a_name(queue: callboard.Queue):
     scheduler.add(SchedProcess(2), "*/5 * * * *", name="second")
     scheduler.remove("SchedProcess@any/5_any_any_any_any")
     scheduler.add(SchedProcess(3), "*/5 * * * *")
+
+
+@pytest.mark.parametrize("write", [Scheduler.start, lambda one: one.sync(f"p{id(one)}")], ids=["start", "sync"])
+@pytest.mark.parametrize("by", ["argument", "tenant"])
+def test_a_generated_name_replaces_no_stored_entry_of_another_call(queue: callboard.Queue, write: Any, by: str):
+    first, again, other = schedulers = [Scheduler(queue) for _ in range(3)]
+    for scheduler, customer in zip(schedulers, ("acme", "acme", "initech"), strict=True):
+        job = sched_report.bind(customer) if by == "argument" else sched_report.using(tenant=customer).bind()
+        scheduler.add(job, "@daily", priority=len(customer) + (scheduler is again))
+    write(first)
+    write(again)  # the same call with another option
+    before = first.list()
+    with pytest.raises(InvalidSchedule, match="stored already"):
+        write(other)
+    assert first.list() == before
+
+
+def test_a_program_s_sync_changes_the_arguments_of_its_own_entry(queue: callboard.Queue):
+    for kind in ("old", "new"):
+        scheduler = Scheduler(queue)
+        scheduler.add(sched_report.bind(kind), "@daily")
+        scheduler.sync("shop")
+    assert [entry.arguments for entry in scheduler.list()] == [{"kind": "new"}]
 
 
 def names_of(queue: callboard.Queue) -> list[str]:
@@ -374,11 +399,11 @@ def test_a_store_that_is_gone_keeps_what_waits_for_the_next_start(
     for name in ("a", "b"):
         scheduler.add(sched_report.bind(), "0 9 * * *", name=name)
 
-    def away(_store: object, _row: object) -> None:
+    def away(_store: object, _row: object, _check: object) -> None:
         raise callboard.StoreUnavailable("away")
 
     with monkeypatch.context() as patch:
-        patch.setattr("callboard.queue.scheduler.put_schedule", away)
+        patch.setattr("callboard.queue.scheduler.save_schedule", away)
         with pytest.raises(callboard.StoreUnavailable):
             scheduler.start()
     scheduler.start()

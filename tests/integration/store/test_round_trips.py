@@ -43,7 +43,7 @@ from callboard.core.records import (
     RerouteAssignment,
     TermClaim,
 )
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.storage.key_lists import KEY
 from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 

@@ -21,7 +21,7 @@ from callboard.client import Client
 from callboard.config.stores import open_store
 from callboard.core.errors import Unavailable
 from callboard.core.messages import AskStatus, PushJobs
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
 
 pytestmark = pytest.mark.slow
 

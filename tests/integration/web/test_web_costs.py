@@ -18,7 +18,7 @@ from callboard.core.limits.stored_admission import set_key_limit
 from callboard.core.messages import decode_message, encode_message
 from callboard.core.records import KeyLimit
 from callboard.core.registry import registry
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.storage.key_lists import spec_of
 from callboard.monitoring.why import reason_of
 from callboard.pushes.job_template import job_of_spec

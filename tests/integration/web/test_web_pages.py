@@ -19,9 +19,11 @@ import callboard
 from callboard.core.error_record import encode_error
 from callboard.core.monitoring.minutes import read_minutes
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind, ScheduleRow
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.scheduling.schedule import tick_job_id
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.key_spec import KeySpec, pack_key_spec
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body
 from callboard.web.application import FORM_MAX_BYTES, PAGES, Site
@@ -374,3 +376,25 @@ def test_the_whole_failed_list_is_retried_at_once(board):
     (counts,) = board.client.store.counts([queue])
     assert (counts.failed, counts.ready) == (0, 4)
     assert "Retry: 3 of 3 done." in board.page("jobs", q="state:failed")
+
+
+def test_cron_entries_come_in_pages_and_are_found_by_name_or_tenant(board, monkeypatch):
+    monkeypatch.setattr("callboard.web.schedule.ROWS_MAX", 2)
+    for number in range(3):
+        spec = pack_key_spec(KeySpec("q", (), callboard.Tenant(f"customer{number}"), 0))
+        tick = NewJob("tick", "sync", "q", body(), gate=spec)
+        put_schedule(board.client.store, ScheduleRow(f"sync:{number}", "0 0 29 2 *", "UTC", "once", 60.0, tick, 0))
+
+    def names(**query):
+        return re.findall(r'<th scope="row">(.*?)</th>', board.page("schedule", **query))
+
+    (start,) = re.findall(r'from=(\d+)" rel="next"', board.page("schedule"))
+    assert sorted(names() + names(**{"from": start})) == ["sync:0", "sync:1", "sync:2"]
+    assert (names(q="customer1"), names(q=" sync:2 "), names(q=EVIL)) == (["sync:1"], ["sync:2"], [])
+    assert names(**{"from": "9" * 5_000}) == names()
+
+
+def test_a_run_by_hand_is_the_cron_entry_s_last_run(board):
+    fill(board.client.store)
+    board.give("run", entry=EVIL, sure="yes")
+    assert "none yet" not in board.page("schedule")

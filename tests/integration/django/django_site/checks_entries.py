@@ -15,8 +15,9 @@ from callboard.core.body import encode_body, read_body
 from callboard.core.monitoring.changes import read_changes
 from callboard.core.records import NewJob, ScheduleRow
 from callboard.core.registry import registry
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.scheduling.job_cron import program_of
-from callboard.core.scheduling.stored_cron import put_schedule, read_schedules
+from callboard.core.scheduling.stored_cron import put_schedule
 from callboard.django import cron_admin
 from callboard.django.conf import NODE_APP
 from callboard.pushes.cron_entries import rows_of, sync_entries
@@ -206,7 +207,7 @@ class Entries(TestCase):
             self.assertContains(self.client.get(LIST), "has no argument")
             del registry._jobs["entries_note"]
             callboard.job(name="entries_note", timeout=5)(lambda text: text)
-            self.assertContains(self.client.get(LIST), "has other options")
+            self.assertNotContains(self.client.get(LIST), "errorlist")  # its ticks take the new options
         self.assertEqual(read_schedules(self.store), (row,))
 
     def test_the_code_s_entries_are_run_and_switched_but_not_changed(self):
@@ -218,7 +219,23 @@ class Entries(TestCase):
         self.assertEqual(self.save(f"{page}change/").status_code, 403)
         self.assertContains(self.client.post(f"{page}delete/", follow=True), "switch it off")
         self.run_action("run", OF_CODE)
-        self.assertEqual((self.ran_within(1), read_schedules(self.store)), ([("entries_code", "default")], before))
+        self.assertEqual(self.ran_within(1), [("entries_code", "default")])
+        self.assertEqual(tuple(row._replace(manual_run=None) for row in read_schedules(self.store)), before)
+
+    def test_an_expression_may_name_its_zone(self):
+        self.save(cron="CRON_TZ=Asia/Tokyo 0 6 * * *")
+        self.assertEqual(
+            [(row.cron, row.timezone) for row in read_schedules(self.store)], [("0 6 * * *", "Asia/Tokyo")]
+        )
+
+    def test_the_list_has_pages(self):
+        for number in range(3):
+            callboard.connect().schedules.put(f"paged{number}", note.bind("x"), f"0 0 1 {number + 1} *")
+        with mock.patch.object(cron_admin, "_PAGE", 2):
+            first = self.client.get(LIST)
+            second = self.client.get(f"{LIST}?from={first.context['later']}")
+        names = [shown.row.name for page in (first, second) for shown, _ in page.context["entries"]]
+        self.assertEqual((sorted(names), second.context["later"]), (["paged0", "paged1", "paged2"], None))
 
     def test_each_action_needs_its_permission(self):
         self.save()
@@ -279,18 +296,16 @@ class Entries(TestCase):
             self.assertNotContains(page, "s3cret")
 
     def test_a_store_that_is_away_or_damaged_is_no_error_of_the_server(self):
-        with mock.patch.object(cron_admin, "put_schedule", side_effect=callboard.StoreUnavailable("it is away")):
+        with mock.patch.object(cron_admin, "save_schedule", side_effect=callboard.StoreUnavailable("it is away")):
             page = self.save()
         self.assertContains(page, "is away")
         self.assertContains(page, 'value="night"')
-        with mock.patch.object(cron_admin, "read_schedules", side_effect=callboard.StoreUnavailable("it is away")):
+        with mock.patch.object(type(self.store), "read_entries", side_effect=callboard.StoreUnavailable("it is away")):
             for page in (LIST, f"{LIST}add/", f"{OWN}change/"):
                 self.assertContains(self.client.get(page, follow=True), "is away")
-        with mock.patch.object(
-            cron_admin, "read_schedules", return_value=[ScheduleRow.not_read("odd", "it is damaged")]
-        ):
-            for page in (LIST, f"{LIST}odd/change/"):
-                self.assertContains(self.client.get(page), "it is damaged")
+        put_schedule(self.store, ScheduleRow.not_read("odd", "it is damaged"))
+        for page in (LIST, f"{LIST}odd/change/"):
+            self.assertContains(self.client.get(page), "it is damaged")
 
     @override_settings(LANGUAGE_CODE="de")
     def test_django_s_words_are_in_the_user_s_language(self):

@@ -44,6 +44,22 @@ class Pushes(TransactionTestCase):
         tasks.shelve.push(1)
         self.assertEqual(self.waiting(), [{"book_id": 1}])
 
+    def test_a_schedule_commits_or_rolls_back_with_the_block(self):
+        schedules = self.queue.schedules
+        self.addCleanup(schedules.remove, "shelve:1")
+        for stops in (True, False):
+            try:
+                with transaction.atomic():
+                    schedules.put("shelve:1", tasks.shelve.bind(1), "@daily")
+                    async_to_sync(schedules.apause)("shelve:1")
+                    with self.assertRaises(callboard.NotFound):
+                        schedules.pause("shelve:2")
+                    if stops:
+                        raise Stop
+            except Stop:
+                self.assertEqual(schedules.list(), [])
+        self.assertEqual([(entry.name, entry.paused) for entry in schedules.list()], [("shelve:1", True)])
+
     def test_job_and_row_commit_atomically(self):
         for stops in (True, False):
             try:

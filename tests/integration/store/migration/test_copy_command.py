@@ -22,7 +22,7 @@ from callboard.backends.clock import SystemClock
 from callboard.config.stores import open_cluster
 from callboard.core.cluster.fencing import next_number
 from callboard.core.durable.inbox import READER
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
 
 WAIT_S = 90.0
 POOLS = "--queue", "default=1,timers=1:3", "--queue", "ordered:1"

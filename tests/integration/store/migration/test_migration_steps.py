@@ -44,7 +44,8 @@ from callboard.core.error_record import decode_error
 from callboard.core.errors import Conflict, QueueError, SchemaTooOld, StoreError
 from callboard.core.kv.values import InList
 from callboard.core.records import Assignment, JobState, NewJob, NodeInfo, Plan, PoolReport, QueueShare, TermClaim
-from callboard.core.scheduling.stored_cron import read_schedules, remove_schedule
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.stored_cron import remove_schedule
 
 SQL = ("sqlite", "postgresql", "mariadb")
 KINDS = (

@@ -29,7 +29,7 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.core.scheduling.stored_cron import read_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.storage.wait_lists import LATER
 
 if TYPE_CHECKING:

@@ -8,7 +8,8 @@ from declaredkit import spec, start
 from callboard.backends.store.memory.store import MemoryStore
 from callboard.core.limits.stored_admission import read_key_limits
 from callboard.core.records import KeyLimit
-from callboard.core.scheduling.stored_cron import read_schedules, set_schedule_paused, sync_schedules
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.stored_cron import set_schedule_paused, sync_schedules
 from callboard.pushes.cron_entries import rows_of
 
 DJANGO = "callboard.django.node"

@@ -14,7 +14,17 @@ from callboard.core.errors import InvalidSchedule
 from callboard.core.records import NewJob, ScheduleRow
 from callboard.core.scheduling import cron
 from callboard.core.scheduling.cron import parse, ticks_between
-from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S, MISSED_MAX, STEPS_MAX, TickStep, due, tick_job_id
+from callboard.core.scheduling.schedule import (
+    DEFAULT_WINDOW_S,
+    MISSED_MAX,
+    STEPS_MAX,
+    TickStep,
+    after_firing,
+    due,
+    rewound,
+    skips_of,
+    tick_job_id,
+)
 
 MINUTE = 60_000
 START = 1_750_000_020_000  # a whole minute
@@ -118,6 +128,50 @@ def test_a_clock_that_goes_back_fires_nothing_again():
         decision = due(row(policy, last=START + 60 * MINUTE), START)
         assert decision.steps == ()
         assert decision.next_ms == START + 61 * MINUTE
+
+
+def test_once_by_default_fires_a_tick_that_is_weeks_late():
+    monthly = row("once", DEFAULT_WINDOW_S["once"], cron="0 0 1 * *")
+    assert [step.fires for step in due(monthly, START + 40 * 86_400_000).steps] == [True]
+
+
+def lead(entry, minute):
+    """Return the entry after a leader's check at this minute, and the minutes that have fired."""
+    now = START + minute * MINUTE
+    entry = rewound(entry, now)
+    decision = due(entry, now)
+    for step in decision.steps:
+        entry = (after_firing(entry, step.tick_ms) if step.fires else entry)._replace(last_tick_ms=step.tick_ms)
+    return entry, fired(decision)
+
+
+def test_cron_goes_on_after_a_jump_of_the_clock_and_spares_the_ticks_that_fired_in_it():
+    entry, history = row("once", 86_400.0), []
+    outages = range(2, 60, 3)  # more gaps than an entry remembers
+    for minute in (*outages, 100, 101, 103, 60, *range(61, 106)):
+        entry, minutes = lead(entry, minute)
+        history += minutes
+    assert history == [*outages, 100, 101, 103, *range(61, 100), 102, 104, 105]
+
+
+@settings(deadline=None, max_examples=50)
+@given(st.sampled_from(POLICIES), st.lists(st.integers(0, 60), max_size=40))
+def test_no_tick_fires_twice_whatever_the_clock_does(policy, minutes):
+    entry, history = row(policy, 180.0), []
+    for minute in minutes:
+        entry, now_fired = lead(entry, minute)
+        history += now_fired
+    assert len(history) == len(set(history))
+
+
+def test_skipped_ticks_have_their_reason():
+    now = START + 10 * MINUTE
+    fired_before = after_firing(row("skip", 1.0, last=now - MINUTE), now)
+    assert [skips_of(entry, due(entry, now)) for entry in (row("once"), row("skip", 30.0), fired_before)] == [
+        {"a later tick fires in its place": 9},
+        {"it is over 30 s late": 9},
+        {"it has fired before the store's clock was set back": 1},
+    ]
 
 
 def test_time_zones_hold():
