@@ -89,14 +89,14 @@ class Record:
         self.children, self.compensations, self.mailbox, self.stream, self.warnings = {}, {}, {}, [], set()
         self.before, self.earlier_compensations = {}, set()  # `before`: the names stored before each step
         self.inbox, self.takes = [], []
-        self.has_saved = self.undone = self.retried = self.is_first = False
+        self.has_saved = self.undone = self.retried = self.is_first = self.is_released = False
         self.published, self.is_replaced, self.left_child = None, False, ""
         self.attempt, self.last_wait = 1, ""
         self.ending = [label, label + STOPPED]  # the jobs that its ending has waited for or run
 
     @property
     def has_bound_children(self):
-        return any(child.bound for child in self.children.values())
+        return any(child.bound and not child.is_released for child in self.children.values())
 
     def stops(self, child):  # E2
         return child.bound or bool(self.compensations)
@@ -435,6 +435,7 @@ class Model:
             return
         children = list(job.children.values())
         for child in children:  # E2
+            child.is_released = True
             if job.stops(child) and child.state == "live":
                 self.cancel(child)
                 self.settle(child)
@@ -734,6 +735,7 @@ class Model:
             child = job.children[name] = self.push(f"{job.label}/{name}", code, job, **options)
         elif child.retried and child.state == "failed":
             self.retry(child)
+            child.is_released = False
         child.retried = False
         return child
 
