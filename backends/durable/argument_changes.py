@@ -14,7 +14,7 @@ import json
 import threading
 import zlib
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from operator import is_
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -76,6 +76,7 @@ class _Copy:
 
     Attributes:
         roots: The ids of the arguments that lead to it.
+        inner: The keys and values of its parts that are no scalars.
         is_shared: It has the changes of a step that has finished beside the running ones.
     """
 
@@ -83,16 +84,13 @@ class _Copy:
     contents: Contents
     roots: frozenset[int]
     is_shared: bool
-    inner: list[tuple[Any, Any]] = field(init=False)
-
-    def __post_init__(self) -> None:
-        self.inner = _inner(self.contents)
+    inner: Sequence[tuple[Any, Any]]
 
 
-def _inner(contents: Contents) -> list[tuple[Any, Any]]:
+def _inner(contents: Contents) -> Sequence[tuple[Any, Any]]:
     """Return the keys and values of the parts that are no scalars."""
     if SCALARS.issuperset(map(type, contents.values() if isinstance(contents, dict) else contents)):
-        return []
+        return ()
     pairs = contents.items() if isinstance(contents, dict) else enumerate(contents)
     return [(key, part) for key, part in pairs if type(part) not in SCALARS]
 
@@ -115,17 +113,18 @@ class WatchedArguments:
 
     def _copy(self, values: list[Any], roots: frozenset[int], *, is_shared: bool) -> None:
         """Copy all that these values lead to, unless a running attempt has a copy."""
-        seen: set[int] = set()
+        seen, copies = set[int](), self._copies
         for value in values:  # it grows
-            if id(value) in seen:
+            if (key := id(value)) in seen:
                 continue
-            seen.add(id(value))
-            if (copy := self._copies.get(id(value))) is not None and self._is_in_use(copy):
-                copy.roots |= roots
+            seen.add(key)
+            if key in copies and self._is_in_use(copies[key]):
+                copies[key].roots |= roots
                 values += [part for _, part in _inner(contents_of(value) or [])]
             elif (contents := contents_of(value)) is not None:
-                self._copies[id(value)] = copy = _Copy(value, contents, roots, is_shared)
-                values += [part for _, part in copy.inner]
+                copies[key] = _Copy(value, contents, roots, is_shared, inner := _inner(contents))
+                if inner:
+                    values += [part for _, part in inner]
 
     def _is_in_use(self, copy: _Copy) -> bool:
         return not self._open.keys().isdisjoint(copy.roots)
@@ -134,21 +133,29 @@ class WatchedArguments:
         """Return an attempt's changes. If they `are_stored`, the attempts beside it don't report them again."""
         with self._lock:
             found = _Comparison(self._copies, arguments)
+            if not found.changed:
+                return Changes([], {}, is_shared=False)
             own = Counter(map(id, arguments.values()))
             has_others = any(self._open[root] > own[root] for copy, _ in found.changed for root in copy.roots)
             is_shared = has_others or any(copy.is_shared for copy, _ in found.changed)
             changes = Changes(found.changes(), found.ids(), is_shared)
             for copy, contents in found.changed if are_stored and has_others else ():
-                self._copies[id(copy.value)] = new = _Copy(copy.value, contents, copy.roots, is_shared=True)
+                self._copies[id(copy.value)] = new = _Copy(
+                    copy.value, contents, copy.roots, is_shared=True, inner=_inner(contents)
+                )
                 self._copy([part for _, part in new.inner], copy.roots, is_shared=True)
             return changes
 
     def end(self, arguments: Mapping[str, object]) -> None:
         """Drop the copies of an attempt that has ended."""
         with self._lock:
-            self._open -= Counter(map(id, arguments.values()))
+            for root in map(id, arguments.values()):
+                self._open[root] -= 1
+                if not self._open[root]:
+                    del self._open[root]
             if not self._open:
                 self._copies = {}
+                return
             values = [value for value in arguments.values() if id(value) not in self._open]
             for value in values:  # it grows
                 if (copy := self._copies.get(id(value))) is not None and not self._is_in_use(copy):
@@ -189,7 +196,8 @@ class _Comparison:
                 continue
             self._parents[id(value)] = parent, key
             if (copy := self._copies.get(id(value))) is not None:
-                parts += [(copy, *pair) for pair in copy.inner]
+                if copy.inner:
+                    parts += [(copy, key, part) for key, part in copy.inner]
                 if not _is_unchanged(copy.contents, contents := contents_of(value) or type(copy.contents)()):
                     yield copy, contents
 

@@ -310,7 +310,6 @@ def define(is_async, compensate_on, timeout_s):
     return name, callboard.job(
         awaiting if is_async else plain,
         name=name,
-        strict=True,
         compensate_on={"PermanentError": callboard.PermanentError, "DeclinedError": DeclinedError}.get(compensate_on),
         timeout=timeout_s,
         max_attempts=JOB_ATTEMPTS,

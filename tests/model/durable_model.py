@@ -73,6 +73,8 @@ class Run:
     stop: str = ""
     refused: bool = False
     unawaited: bool = False
+    has_direct_call: bool = False
+    has_calls: bool = False
     progressed: bool = False
     has_thread: bool = False
     error_class: str = ""  # of the error that has ended it
@@ -516,9 +518,10 @@ class Model:
         run = job.run
         if run.stop and not run.cleanups and not run.refused and name not in run.names:  # S2
             raise Stop
-        if run.refused or job.undone or (run.unawaited and not run.stop) or name in run.names:
+        if run.refused or run.has_direct_call or job.undone or (run.unawaited and not run.stop) or name in run.names:
             self.refuse(job)
         run.names.add(name)
+        run.has_calls = True
         if name in job.errors:  # R2
             raise job.errors[name]
 
@@ -612,7 +615,12 @@ class Model:
                 return
             self.go_on(job)
             job.run.progressed |= not job.run.stop
-        self.refuse(job)
+            job.results[name] = None
+        elif job.run.has_calls or job.results or job.last_wait:
+            self.refuse(job)
+        else:
+            job.run.has_direct_call = True
+        job.warnings.add("step_options_ignored")
 
     def drift(self, job, statement, name):  # W3
         name += " 7" * statement.numbered

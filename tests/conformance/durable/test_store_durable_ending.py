@@ -489,7 +489,7 @@ def test_replayed_compensation_with_other_arguments_warns(engine):
 
 
 @pytest.mark.parametrize("verb", ["race", "chain"])
-def test_replayed_children_with_other_arguments_warn(engine, verb):
+def test_numbered_children_with_other_arguments_refuse_the_replay(engine, verb):
     names = iter("ab")
 
     @callboard.job(name=f"ending.changing.{verb}")
@@ -498,7 +498,9 @@ def test_replayed_children_with_other_arguments_warn(engine, verb):
 
     job_id = engine.queue.push(changing.bind())
     engine.work()
-    assert warnings_of(engine, job_id) == ["arguments_changed"]
+    assert "If the change is harmless, pass its earlier value" in engine.queue.job(job_id).error
+    engine.queue.cancel(job_id)
+    finish(engine)
 
 
 @pytest.mark.ci
