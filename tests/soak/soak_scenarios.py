@@ -129,7 +129,7 @@ class Shop:
                 self.returns(reader, None)
 
     def replace(self, number):
-        unique = Unique(f"basket:{number}", replace=True)
+        unique = Unique(f"basket:{number}", replace=True, shared=True)
         self.queue.post(older := self.queue.push(app.cart.bind(), unique=unique), "tea")
         self.queue.query(older, "added tea", timeout=WAIT_S)
         self.returns(self.queue.push(app.price.bind(number), unique=unique), 3 * number)

@@ -117,7 +117,7 @@ def test_a_job_that_is_pushed_now_may_sleep_on_one_version_and_wake_on_the_other
 def test_keys_stay_the_same_and_each_version_converts_the_others_push(versions):
     old, new = versions
     push, typed = "bill.push(USER, [{'price': '1.50'}])", f"({USER!r}, [Order(price=Decimal('1.50'))])"
-    for first, second in ((old, new), (new, old)):
-        held = first(push)
-        assert second(f"[{push}, finish({held!r})]") == [held, typed]
+    held = old(push)
+    assert new(f"[{push}, finish({held!r})]") == [held, typed]
+    assert old(f"finish({new(push)!r})") == typed  # the last release's pushes see only shared keys
     assert [version("finish(count.push(USER))") for version in (old, new, old)] == [1, 2, 3]

@@ -124,7 +124,9 @@ def test_results_keys_limits_and_the_failed_list_go_on(url):
     assert (order.error_kind, order.arguments) == ("PermanentError", {"number": 7, "items": []})
     queue.failed.retry(listed.pop("failed"))
     assert [job.id for job in queue.failed.list()] == list(listed)
-    assert queue.push(add.bind(1, 1), id="ready") == "ready"
+    with pytest.raises(callboard.Conflict, match="its id 'ready' belongs to job 'Order'"):
+        queue.push(add.bind(1, 1), id="ready")
+    assert queue.push(add.bind(1, 1), id="holds-key") == "holds-key"
     for key, holder in (
         ("invoice:1", "holds-key"),
         ("year", "holds-key-for-years"),

@@ -19,6 +19,7 @@ from callboard.core.body import read_body
 from callboard.core.records import NewJob, ScheduleRow, TermClaim
 from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.scheduling.stored_cron import put_schedule
+from callboard.core.storage.unique_keys import bare_key
 
 
 @pytest.fixture
@@ -250,9 +251,9 @@ def test_push_warns_of_what_may_happen_to_the_job(place, node):
         )
     )
     assert (row.at_most_once, row.max_attempts, row.expires_ms - row.pushed_ms) == (True, 1, 7200_000)
-    assert (row.unique, read_body(row.body).options["tags"]) == ("u", ("a", "b"))
+    assert (bare_key(row.unique), read_body(row.body).options["tags"]) == ("u", ("a", "b"))
     row = place.client.store.job(place.push("send_email", *far, "--unique", "v", "--unique-until-started"))
-    assert (row.at_most_once, row.expires_ms, row.unique) == (False, None, "v")
+    assert (row.at_most_once, row.expires_ms, bare_key(row.unique)) == (False, None, "v")
 
 
 @pytest.mark.slow

@@ -111,7 +111,7 @@ def test_command_applies_only_to_jobs_that_the_user_can_find(place):
     assert place.client.store.job(place.ids["delayed"]).state.name == "DELAYED"
     failures = http.get("/failures").text
     cause = re.search(r'name="cause" value="([^"]*)"', failures)[1]
-    again = place.client.push_named("follow", {"to": CANARY}, unique=f"for {CANARY}")
+    again = place.client.push_named("invite", {"to": CANARY}, delay=600, unique=f"for {CANARY}")
     refused = http.post("/order", data={"order": "retry-one", "cause": cause}, headers=OURS)
     assert refused.status_code == 409
     assert "another job holds its unique key" in refused.text

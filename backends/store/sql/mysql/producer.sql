@@ -13,3 +13,16 @@ SELECT queue FROM callboard_queues {by PRIMARY} WHERE queue {texts ?} AND {part 
 -- The same for another connection's INSERT.
 -- name: inserted_from
 SELECT id, pack FROM callboard_packs {by PRIMARY} WHERE pack >= ? ORDER BY pack LIMIT ?
+
+-- name: free_reservations
+SELECT unique_key FROM callboard_keys {by PRIMARY} WHERE unique_key {texts ?} AND {part no_scan length(id)} {lock skip}
+
+-- name: lock_reservations
+SELECT id FROM callboard_keys {by PRIMARY} WHERE unique_key {texts ?} AND {part no_scan length(id)} FOR UPDATE
+
+-- MySQL locks a row that is newer than the snapshot anyway.
+-- name: lock_newer_reservations
+SELECT id FROM callboard_keys {by PRIMARY} WHERE unique_key {texts ?} AND {part no_scan length(id)} FOR UPDATE
+
+-- name: snapshot_isolation
+SELECT 1 FROM DUAL WHERE FALSE
