@@ -66,6 +66,7 @@ _OTHER_STATE: Final = {
     "rerun": "completed or cancelled (use fork)",
     "cancel": "already ended",
 }
+_PREVIEWED_AT_ONCE: Final = 200
 _REPEATED: Final = "already forked or rerun"
 _NOT_MATCHING: Final = "no longer matching"
 _LOG: Final = logging.getLogger("callboard.orders")
@@ -239,9 +240,9 @@ class Bulk:
         self, wanted: JobFilter, job_ids: Sequence[str], step: str | None, report: BulkReport, *, dry_run: bool
     ) -> Iterator[None]:
         """Act on the jobs, and yield after each."""
-        for job_id in job_ids:
+        for job_id, known in self._with_records(job_ids) if dry_run else dict.fromkeys(job_ids).items():
             try:
-                job = job_of(self.store, job_id)
+                job = known or job_of(self.store, job_id)
                 if self._cancels_waiting(wanted) and self._is_prefetched(job):
                     job = job._replace(state=JobState.WAITING)
                 matches = (dry_run and wanted.ids is None) or any(matching(self.store, wanted, [job]))
@@ -252,6 +253,12 @@ class Bulk:
             except QueueError as error:
                 report.refused[job_id] = error.message
             yield
+
+    def _with_records(self, job_ids: Sequence[str]) -> Iterator[tuple[str, JobRecord | None]]:
+        """Yield each id with its job, read in pages. Only a dry run may rely on records that old."""
+        for part in in_parts(job_ids, _PREVIEWED_AT_ONCE):
+            jobs = {job.id: job for job in self.store.records(part) if job.state is not JobState.FORGOTTEN}
+            yield from ((job_id, jobs.get(job_id)) for job_id in part)
 
     def _reschedule(
         self, wanted: JobFilter, job_ids: Sequence[str], report: BulkReport, *, dry_run: bool

@@ -386,7 +386,7 @@ class Site:
     def _draw(self, path: str, context: PageContext) -> bytes:
         title, template, page = PAGES[path]
         tab = {"job": "jobs", "entity": "jobs", "node": "nodes", "workflow": "workflows"}.get(path, path)
-        frame = {"title": title, "tab": tab, "has_subtabs": bool(title), "snapshot": context.now}
+        frame: dict[str, object] = {"title": title, "tab": tab, "has_subtabs": bool(title), "snapshot": context.now}
         frame["outcomes"] = self._tasks.outcomes(path, context.query)
         return self._render(template, context, **{**frame, **page(context)})
 

@@ -191,7 +191,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "held": _held(context, queue),
         "sentence": _sentence(context, queue, reason, minutes),
         "tenants": _tenants(context, queue),
-        "under": _subheading(context, line, pools) + _hours(queue) + _role_hint(context, queue),
+        "under": _subheading(context, line, pools) + _scheduled(queue) + _hours(queue) + _role_hint(context, queue),
         "rows": _rows(context, queue, line, rates, minutes, pools),
         "choices": _choices(context, queue, rates, [pool.slots for _, pool in pools]),
         "depth": counts.max_depth,
@@ -308,6 +308,12 @@ def _subheading(context: PageContext, line: QueueLine, pools: Sequence[tuple[str
         busy = sum(_busy(context, pools))
         text += f"; a job takes {span(busy * MINUTE_MS / done)}"
     return f"{text}."
+
+
+def _scheduled(queue: QueueView) -> str:
+    """Count the jobs that are not part of the backlog, since they are not due."""
+    jobs = queue.timed
+    return f" {count(jobs, 'job')} {'is' if jobs == 1 else 'are'} scheduled for later, or asleep." if jobs else ""
 
 
 def _hours(queue: QueueView) -> str:

@@ -35,6 +35,7 @@ def test_a_dialog_has_the_servers_question_and_its_refusal(tmp_path):
         with served(Board(DEFAULT_STORE, name="ada").site.application(())) as url, browsers(tmp_path) as make:
             window = make()
             window.open(f"{url}queue?name=default")
+            window.until(".under", "4 jobs are scheduled for later")
             window.click("button", "Purge")
             window.until("dialog", "4 of them are scheduled for later")
             keep(window, "purge")
