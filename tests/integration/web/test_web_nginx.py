@@ -100,8 +100,7 @@ def test_command_behind_a_proxy_that_drops_the_port(browser, place):
         window = browser(host=HOST)
         window.open(f"http://{HOST}:{proxy.port}/ops/board/queue?name=emails")
         window.click("button", "Pause")
-        window.click("dialog button", "Pause")
-        window.until("body", "proxy_set_header Host $http_host;")
+        window.until("dialog", "proxy_set_header Host $http_host;")
         keep(window, "refused")
     with (
         board(place, *asked) as url,
