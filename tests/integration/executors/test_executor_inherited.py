@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -206,3 +207,20 @@ def test_each_process_has_its_own_position_in_a_file(tmp_path, web):
         rig.recorder.wait(lambda seen: seen.of("child.recycled"), "another process")
         assert [decode_result(end.result) for end in (first, rig.run("first_code"))] == ["a", "a"]
         assert start_of(rig) == ("spawn", str(tmp_path / "codes"))
+
+
+@pytest.mark.slow
+@pytest.mark.templates
+@pytest.mark.parametrize("store", ["sqlite", "postgresql", "mariadb", "redis"])
+def test_an_app_that_uses_its_store_at_import_is_forked(tmp_path, web, store):
+    with ExitStack() as stack:
+        if store == "sqlite":
+            url = f"sqlite:///{tmp_path}/jobs.db"
+        else:
+            url = stack.enter_context(
+                shared.redis_database() if store == "redis" else shared.database(store, prepare_nothing)
+            )
+        code = f"@callboard.job\ndef early(): pass\ncallboard.connect({url!r}).push(early.bind())"
+        rig = stack.enter_context(running("process", 1, app=app_that_opens(tmp_path, code, web)))
+        assert rig.run("nothing").kind == EndKind.COMPLETED
+        assert start_of(rig) == ("fork", "")
