@@ -117,6 +117,11 @@ class OpenTransactions:
             self._is_listening = True
             imported("sqlalchemy.event").listen(orm.Session, "after_transaction_create", self._on_begin)
 
+    def freeze(self) -> None:
+        """Note what the app's import has opened, and take all its objects out of later searches and collections."""
+        self.remember()
+        gc.freeze()
+
     def _on_begin(self, session: Any, _transaction: object) -> None:
         job = job_here()
         self._begun_by[session] = None if job is None else job.token

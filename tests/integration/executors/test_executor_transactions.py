@@ -6,7 +6,7 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from executor_kit import Hosts
+from executor_kit import Hosts, running
 from kit import eventually
 from servers import shared
 from servers.mariadbserver import connect
@@ -39,8 +39,9 @@ def shop(tmp_path_factory):
             one.cursor().execute("create table ledger (line text)")
             one.commit()
         variables = {"SHOP_POSTGRESQL": postgresql, "SHOP_MARIADB": mariadb, "SHOP_SQLITE": file}
-        hosts = Hosts(app=(APP,), variables={**variables, "PYTHONPATH": str(Path(APP).parents[2])})
-        yield hosts, (first, second, third)
+        variables["PYTHONPATH"] = str(Path(APP).parents[2])
+        hosts = Hosts(app=(APP,), variables=variables)
+        yield hosts, (first, second, third), variables
         hosts.close()
 
 
@@ -83,6 +84,15 @@ def test_the_next_job_does_not_commit_half_a_transfer(hosts, take_lines, kind, w
         after = run_to_its_end(rig, "note", way=way)
     assert take_lines() == ["note"] * notes
     assert (after == before) == (kind == "process" or way in OF_A_THREAD), "a process is replaced only in doubt"
+
+
+@SLOW
+@pytest.mark.templates
+def test_nor_in_a_spawned_process(shop, take_lines):
+    with running("process", 1, app=(APP,), variables=shop[2], start_method="spawn") as rig:
+        assert rig.run("transfer", way="session").kind == EndKind.RAISED
+        run_to_its_end(rig, "note", way="session")
+    assert take_lines() == ["note"]
 
 
 @SLOW
