@@ -93,6 +93,7 @@ def ids(stored, tmp_path, monkeypatch):
 
 COMMANDS = [
     "job {fails} --traceback",
+    "why {fails}",
     "job {durable}",
     "job {asks}",
     "failed show {fails}",
