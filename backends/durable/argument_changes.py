@@ -175,7 +175,7 @@ class WatchedArguments:
         return losses
 
     def _apply_early(self, losses: list[Loss]) -> None:
-        count = None
+        count = 0
         while count != (count := sum(len(changes) for _, changes in self._early)):
             tried = [(arguments, _apply(arguments, changes, losses)) for arguments, changes in self._early]
             self._early = [(arguments, changes) for arguments, changes in tried if changes]

@@ -226,7 +226,7 @@ def _record(name: str, fields: dict[str, Any]) -> object:
     """Rebuild a record. Nothing is imported, and no `__init__` is called."""
     kind = lookup(name)
     is_class = issubclass(type(kind), type)
-    if is_class and issubclass(kind, tuple) and hasattr(kind, "_make"):
+    if is_class and tuple in kind.__mro__ and hasattr(kind, "_make"):
         return kind._make(fields.values())
     if not is_class or _shape(kind) != "record":
         raise NotRestorable(f"the class {name.partition(':')[2]} is not at the top level of an imported module")

@@ -162,16 +162,6 @@ class PushesBetweenSteps:
         ]
 
 
-def pushes_of_run(context: JobContext) -> PushesBetweenSteps:
-    """Return the run's pushes, created on demand."""
-    if (found := pushes_begun(context)) is not None:
-        return found
-    from callboard.backends.durable.job_steps import steps_of_first_run  # noqa: PLC0415 - it imports this module
-
-    new = PushesBetweenSteps(context, is_first_run=context.steps_of is steps_of_first_run)
-    return cast("PushesBetweenSteps", vars(run_parts(context)).setdefault("pushes", new))
-
-
 def pushes_begun(context: JobContext) -> PushesBetweenSteps | None:
     """Return the run's pushes, or None if it has made none."""
     return cast("PushesBetweenSteps | None", run_parts(context).pushes)

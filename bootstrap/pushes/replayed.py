@@ -20,7 +20,7 @@ _DIGEST_BYTES: Final = 8
 def _pushes_here() -> PushesBetweenSteps | None:
     if (caller := job_here()) is None or caller.steps_of is None:
         return None
-    from callboard.backends.durable.pushes_between_steps import pushes_of_run  # noqa: PLC0415 - only jobs get here
+    from callboard.backends.durable.job_steps import pushes_of_run  # noqa: PLC0415 - only jobs get here
 
     return pushes_of_run(caller)
 
