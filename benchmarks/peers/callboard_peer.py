@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 import work
 
 import callboard
-from callboard.config.stores import migrate_store
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -48,9 +47,9 @@ def leave() -> None:
 
 
 def setup() -> None:
-    """Its tables, where an operator makes them."""
+    """Make its tables, by a call that each release has."""
     if URL.startswith(("postgresql", "mariadb", "mysql")):
-        migrate_store(URL)
+        callboard.connect(URL).close()
 
 
 def push(name: str, arguments: work.Arguments) -> None:

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 import streamwork
 
 import callboard
-from callboard.config.stores import migrate_store
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -23,7 +22,7 @@ async def talk(start_file: str, pause_s: float, seconds: float) -> None:
 
 def setup() -> list[str]:
     """Make the tables, and return the worker's command."""
-    migrate_store(os.environ["BENCH_URL"])
+    callboard.connect(os.environ["BENCH_URL"]).close()
     return [
         "-m",
         "callboard",
