@@ -18,12 +18,14 @@ from servers import shared
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import SqlStoreOptions, open_mariadb, open_postgresql, open_sqlite
+from callboard.backends.store.sql.mariadb import reservations
 from callboard.backends.store.sql.mariadb.caller_transaction import CallerConnection
 from callboard.backends.store.sql.postgresql.connection import Pipeline, PostgresqlConnection
 from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, SchemaTooNew, StoreUnavailable
 from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.records import JobState, NewJob, Plan, QueueLimits, TermClaim, UniqueUntil
 from callboard.core.storage.key_spec import KeySpec, Tenant, pack_key_spec
+from callboard.pushes.job_template import new_job_id
 
 WAIT_S = 20.0
 BOUND = 6
@@ -282,10 +284,12 @@ def test_sqlite_takes_nine(tmp_path):
     assert len([text for text in seen if "delayed + ready" not in text]) == 9, seen  # the bound is counted by time
 
 
-def test_mariadb_takes_five(monkeypatch):
+@pytest.mark.parametrize(("own_id", "statements"), [(None, 5), ("a", 8)], ids=["generated", "chosen"])
+def test_mariadb_takes_five_and_three_more_to_reserve_a_chosen_id(monkeypatch, own_id, statements):
     seen, send = [], CallerConnection.send
     with mariadbkit.database() as url, closing(open_mariadb(url)) as store, closing(mariadbkit.connect(url)) as caller:
         caller.autocommit(value=False)
         monkeypatch.setattr(CallerConnection, "send", lambda self, text: seen.append(text) or send(self, text))
-        store.push([job("a")], connection=caller)
-    assert len([text for text in seen if "`delayed` + ready" not in text]) == 5, seen
+        monkeypatch.setattr(reservations, "is_fresh", lambda *_: own_id is None)  # however slow this machine is
+        store.push([job(own_id or new_job_id())], connection=caller)
+    assert len([text for text in seen if "`delayed` + ready" not in text]) == statements, seen
