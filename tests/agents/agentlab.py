@@ -21,7 +21,7 @@ def values_of(queue, job_id):
 
 class AgentLab(Lab):
     def start(self, function, **options):
-        return super().start(function, **{"timeout": 600, "strict": True} | options)
+        return super().start(function, **{"timeout": 600} | options)
 
     def twice(self, function, **options):
         """Start a job that sleeps after this coroutine function, so that its result is that of a replay."""

@@ -48,7 +48,7 @@ def document(mended):
         job.run("pages", callboard.group([page.bind(number, mended) for number in range(12)]))
     job.compensate("clean up", page.bind(0, mended))
     job.wait_first("review", {"yes": event("approved"), "no": event("withdrawn"), "nap": browsed_nap.bind()}, 86_400)
-    raise ValueError("it was withdrawn")
+    raise callboard.PermanentError("it was withdrawn")
 """
 
 
