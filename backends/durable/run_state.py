@@ -49,17 +49,17 @@ from callboard.core.records import JobState
 from callboard.core.text.printable import storable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
     from concurrent.futures import Executor
 
     from callboard.backends.durable.argument_changes import WatchedArguments
-    from callboard.backends.durable.child_waits import Child
     from callboard.backends.durable.step_attempts import Attempt
     from callboard.backends.durable.stream_writer import StreamWriter
     from callboard.backends.durable.value_buffer import ValueBuffer
     from callboard.core.context import JobContext
     from callboard.core.durable.steps import Primitive
     from callboard.core.execution.runs import WarningCode
+    from callboard.core.kv.values import Put
 
 T = TypeVar("T")
 _PAUSE_S: Final = 0.5
@@ -196,7 +196,7 @@ class RunState:
         attempts: The attempts whose functions are running.
         stopped_attempts: Those that were stopped, until their work has ended.
         last_step: The last step that this run has finished, without nested ones and cleanup.
-        unbound_children: The calls of children without a close policy that came before its first compensation.
+        unbound_children: `join_saga` of the children without a close policy that came before its first compensation.
         changed_by_steps: The arguments that a step has changed, by their ids.
         watched: None until a step gets data that it can change.
         is_over: True once nothing more that the job sees is to be stored.
@@ -227,7 +227,7 @@ class RunState:
         self.attempts: set[Attempt] = set()
         self.stopped_attempts: set[Attempt] = set()
         self.last_step = ""
-        self.unbound_children: dict[str, Child] = {}
+        self.unbound_children: dict[str, Callable[[], Sequence[Put]]] = {}
         self.changed_by_steps: dict[int, object] = {}
         self.watched: WatchedArguments | None = None
         self.concurrent = False

@@ -91,7 +91,8 @@ def with_policy(policy: StepPolicy, function: Any) -> Any:
 
     def call(*args: Any, **kwargs: Any) -> Any:
         if (job := job_here()) is not None and job.steps_of is not None:
-            job.steps_of(job).check_policy(policy, getattr(function, "__name__", "function"))
+            name = getattr(function, "__name__", "function")
+            job.steps_of(job).check_policy(policy, name, in_transaction=policy.in_transaction)
         return function(*args, **kwargs)
 
     async def acall(*args: Any, **kwargs: Any) -> Any:

@@ -17,8 +17,6 @@ from callboard.core.execution.result import encode_returned, packed_in
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 
-    from callboard.core.durable.step_policy import StepPolicy
-
 HISTORY_MAX_BYTES: Final = 256 << 10
 """The maximum size of one page of a job's durable history."""
 OURS: Final = "\0"
@@ -95,7 +93,7 @@ class Steps(Protocol):
         """Have a new reader follow this job."""
         ...
 
-    def check_policy(self, policy: StepPolicy, function: str) -> None:
+    def check_policy(self, policy: object, function: str, *, in_transaction: bool) -> None:
         """Report the call of a `@callboard.step` function, unless it is the current step."""
         ...
 
