@@ -25,6 +25,7 @@ from callboard.core.monitoring.changes import Changed, record
 from callboard.core.monitoring.job_filter import JobFilter
 from callboard.core.monitoring.job_waits import is_unstarted
 from callboard.core.records import CancelResult, JobState
+from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.ids import is_compensation
 from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.permits import is_prefetched
@@ -242,7 +243,7 @@ class Bulk:
         """Act on the jobs, and yield after each."""
         for job_id, known in self._with_records(job_ids) if dry_run else dict.fromkeys(job_ids).items():
             try:
-                job = known or job_of(self.store, job_id)
+                job = known or find_job(self.store, job_id) or job_of(self.store, job_id)  # the last raises NotFound
                 if self._cancels_waiting(wanted) and self._is_prefetched(job):
                     job = job._replace(state=JobState.WAITING)
                 matches = (dry_run and wanted.ids is None) or any(matching(self.store, wanted, [job]))

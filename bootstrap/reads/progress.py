@@ -11,7 +11,7 @@ from callboard.core.durable.history import history_in
 from callboard.core.durable.history_format import whole
 from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import STEP
-from callboard.core.kv.values import ByIds, InList, Scan
+from callboard.core.kv.values import InList, Scan
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring.history import history_of
 from callboard.core.monitoring.overview import Total
@@ -29,11 +29,11 @@ if TYPE_CHECKING:
 
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord, PageMark
+    from callboard.core.records import JobRecord
     from callboard.core.workflows.plan import FlowPlan
 
 SCAN_MAX: Final = 200
-"""The most histories that are scanned, and likewise the jobs or workflows of each state."""
+"""The most histories that are scanned, and likewise the workflows of each state whose compensations are counted."""
 PAGES_MAX: Final = 8
 """The most pages that are read of one history."""
 IN_PROGRESS: Final = "in progress"
@@ -75,14 +75,10 @@ def state_of(job: JobRecord) -> str:
     return IN_PROGRESS if job.state in LIVE else job.state.name.lower()
 
 
-def read_workflows(
-    store: JobStore, state: str, limit: int, after: PageMark | None
-) -> tuple[list[Progress], PageMark | None]:
-    """Return a page of workflows, newest first, and the start of the next."""
-    page = store.workflows(STATES[state], limit, after)
-    plans = {row.flow: plan_of(row) for row in read_flows(store, [job.id for job in page.jobs])} if page.jobs else {}
-    found = [_of_plan(job, plans.get(job.id)) for job in page.jobs if not _wraps_one_job(job, plans.get(job.id))]
-    return found, page.next
+def progress_of_workflows(store: JobStore, jobs: Sequence[JobRecord]) -> list[Progress]:
+    """Return how far these workflows are, in one read. Those that only wrap a child job are left out."""
+    plans = {row.flow: plan_of(row) for row in read_flows(store, [job.id for job in jobs])} if jobs else {}
+    return [_of_plan(job, plans.get(job.id)) for job in jobs if not _wraps_one_job(job, plans.get(job.id))]
 
 
 def _wraps_one_job(job: JobRecord, plan: FlowPlan | None) -> bool:
@@ -113,24 +109,12 @@ def count_compensations(store: JobStore) -> tuple[Total, dict[str, int]]:
     return Total(found.total(), is_cut), dict(found)
 
 
-def find_durable(store: JobStore) -> tuple[list[JobRecord], bool]:
-    """Return jobs that have a history, the latest first, and whether these are all.
-
-    No index has them by state or time. A scan of the histories finds a few among any number of plain jobs, and if
-    there are many, the first jobs of each state have the current ones.
-    """
+def few_durable(store: JobStore) -> list[JobRecord] | None:
+    """Return all jobs that have a history, among any number of plain ones, or None if there are many."""
     scanned = store.read_entries([Scan(STEP, SCAN_MAX)])
-    jobs = records_by_id(store, list({entry.list_name for entry in scanned.entries[0]}))
     if scanned.cursor is not None:
-        states = (JobState.DELAYED, JobState.WAITING, JobState.FAILED, JobState.COMPLETED, JobState.CANCELLED)
-        pages = [
-            store.jobs(JobState.RUNNING, None, SCAN_MAX),
-            *(store.in_order(one, None, SCAN_MAX).jobs for one in states),
-        ]
-        for page in filter(None, pages):
-            durable = {entry.id for entry in store.read_entries([ByIds(STEP, [job.id for job in page])]).entries[0]}
-            jobs |= {job.id: job for job in page if job.id in durable}
-    return sorted(jobs.values(), key=lambda job: -(job.finished_ms or job.pushed_ms)), scanned.cursor is None
+        return None
+    return list(records_by_id(store, list({entry.list_name for entry in scanned.entries[0]})).values())
 
 
 def read_progress(store: JobStore, jobs: Sequence[JobRecord]) -> list[Progress]:

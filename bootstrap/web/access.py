@@ -34,7 +34,7 @@ class Role(IntEnum):
     @property
     def label(self) -> str:
         """The role's label on a page."""
-        return ("read only", "operator", "operator")[self]
+        return ("read only", "operator", "may delete")[self]
 
 
 ROLES: Final = {role.name.lower(): role for role in Role}

@@ -16,7 +16,7 @@ from callboard.reads.workflows import is_flow
 from callboard.web.axis import marks_of_minutes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Collection, Mapping, Sequence
 
     from callboard.core.monitoring.runs import Runs
     from callboard.core.monitoring.throughput import Series
@@ -88,8 +88,8 @@ def _is_internal(job: JobRecord) -> bool:
     return is_flow(job) and job.id.startswith((CHILD, COMPENSATIONS))
 
 
-def activity(context: PageContext) -> dict[str, Any]:
-    """Return the template's variables."""
+def activity(context: PageContext, blamed: Collection[str]) -> dict[str, Any]:
+    """Return the template's variables. The charts label the deploys of the versions in `blamed` first."""
     queues, latest = context.now.status.queues, context.read(ended_jobs)[:LATEST_MAX]
     chosen = {key: value for key in ("queue", "name") if (value := context.query.get(key, "")[:_NAME_MAX])}
     series = context.reads.get(
@@ -102,11 +102,11 @@ def activity(context: PageContext) -> dict[str, Any]:
             for one in queues
         ),
         "latest": [_latest_row(context, job) for job in latest],
-        "activity": series and _charts(context, series, chosen),
+        "activity": series and _charts(context, series, chosen, blamed),
     }
 
 
-def _charts(context: PageContext, series: Series, chosen: Mapping[str, str]) -> dict[str, Any]:
+def _charts(context: PageContext, series: Series, chosen: Mapping[str, str], blamed: Collection[str]) -> dict[str, Any]:
     total, bars = series.total, series.bars
     groups = ("Queue", "queue", series.by_queue), ("Job", "name", series.by_name)
     search = "".join(f" {typed(key, value)}" for key, value in chosen.items())
@@ -115,7 +115,7 @@ def _charts(context: PageContext, series: Series, chosen: Mapping[str, str]) -> 
         "completed": total.completed,
         "failed": total.failed,
         "search": search,
-        "marks": marks_of_minutes(context, context.now.now_ms + MINUTE_MS, len(bars)),
+        "marks": marks_of_minutes(context, context.now.now_ms + MINUTE_MS, len(bars), blamed),
         "jobs": _jobs_chart(context, series),
         "waits": _times_chart(context, series, [bar.wait_s for bar in bars], longest),
         "durations": _times_chart(context, series, [bar.duration_s for bar in bars], [""] * len(bars)),

@@ -22,8 +22,7 @@ from callboard.client import Client
 from callboard.config.settings import DEFAULT_STORE
 from callboard.core.checks import did_you_mean, single_values
 from callboard.core.cluster.command_check import BY_MAX
-from callboard.core.durable.restarts import RestartRefused
-from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueError, Unavailable, UnknownOption
+from callboard.core.errors import InvalidArgument, QueueError, UnknownOption
 from callboard.core.text.printable import printable
 from callboard.reads.masks import patterns_with
 from callboard.web import (
@@ -31,6 +30,7 @@ from callboard.web import (
     board,
     changes,
     entity,
+    errors,
     failures,
     job_detail,
     job_stats,
@@ -83,7 +83,7 @@ NAME_MAX: Final = 40
 COLOURS: Final = ("green", "red", "amber", "blue", "violet", "grey")
 """Each colour has shades in the style sheet that keep the header's text legible, and an icon in `static/`."""
 _MEDIA_TYPES: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
-_SHARED_FILES: Final = ("board", "axis")
+_SHARED_FILES: Final = ("idiomorph", "board", "axis")
 """Base names of the styles and scripts that every page loads."""
 PAGES: Final[dict[str, tuple[str, str, Callable[[PageContext], dict[str, Any]]]]] = {
     "": ("Overview", "board.html", board.page),
@@ -122,9 +122,6 @@ _NO_HOST: Final = (
     "a proxy changed the Host header, have it pass on the browser's; in nginx: "
     "proxy_set_header Host $http_host;"
 )
-_CONFLICT: Final = "it has run again since, or another job holds its unique key"
-"""A replacement for the store's message, which reveals a unique key derived from arguments."""
-_STATUS: Final = {NotFound: 404, InvalidArgument: 400, Unavailable: 503}
 
 
 class Installation(NamedTuple):
@@ -348,7 +345,8 @@ class Site:
         try:
             return await run_in_threadpool(answer, path, request, context)
         except QueueError as error:
-            return await run_in_threadpool(self._failed, context, error)
+            variables = errors.of_page(context, error, "jobs" if path in KINDS else path, is_live=path in PAGES)
+            return await run_in_threadpool(self._failed, context, error, variables)
 
     def _answer(self, path: str, request: Request, context: PageContext) -> Response:
         """Return the page, or 304 if the browser's copy is current."""
@@ -402,6 +400,7 @@ class Site:
             "version": self._files.version,
             "every": FRESH_S,
             "snapshot": None,
+            "retries": False,
             "outcomes": (),
             "may_ask": _may_ask,
             "Role": Role,
@@ -414,13 +413,10 @@ class Site:
         }
         return self._templates.get_template(template).render({**base, **more}).encode()
 
-    def _failed(self, context: PageContext, error: QueueError) -> Response:
-        status = next((code for kind, code in _STATUS.items() if isinstance(error, kind)), 409)
-        may_have_key = isinstance(error, Conflict) and not isinstance(error, RestartRefused)
-        text = _CONFLICT if may_have_key and not context.person.sees else error.message
-        return _uncached(self._render("failed.html", context, title="Not done", text=text), status)
+    def _failed(self, context: PageContext, error: QueueError, variables: Mapping[str, Any]) -> Response:
+        return _uncached(self._render("failed.html", context, **variables), errors.status_of(error))
 
-    async def _sign_in_form(self, request: Request, target: str | None = None) -> Response:
+    async def _sign_in_form(self, request: Request, target: str | None = None, name: str = "") -> Response:
         """Show the sign-in form. After a wrong password, `target` is the page that the user asked for."""
         wrong, query = target is not None, request.query_params
         body = self._render(
@@ -428,6 +424,7 @@ class Site:
             self._context(request, ANYBODY),
             title="Sign in",
             wrong=wrong,
+            name=name,
             place=query.get("to", "") if target is None else target,
             late=query.get("late") == "yes",
         )
@@ -439,7 +436,7 @@ class Site:
         target, name = fields.get("to", ""), fields.get("name", "").strip()
         cookie = await self._passwords.begin(name, fields.get("password", "")) if self._passwords else None
         if cookie is None:
-            return await self._sign_in_form(request, target)
+            return await self._sign_in_form(request, target, name)
         to = Links.of(request)
         answer = RedirectResponse(goes_on(to, target, [*PAGES, restarts.PAGE]), 303)
         answer.set_cookie(*cookie, **_cookie(request, to))
@@ -459,7 +456,7 @@ class Site:
         person = await self._authenticate(request)
         fields = await _form(request, COMMAND_MAX_BYTES if person and person.role >= Role.OPERATE else FORM_MAX_BYTES)
         if person is None:
-            page, _, query = _back(Links(""), fields).lstrip("/").partition("?")
+            page, _, query = errors.origin_of(Links(""), fields).lstrip("/").partition("?")
             return self._unauthenticated(request, {**asked_for(page, dict(parse_qsl(query))), "late": "yes"})
         return await run_in_threadpool(self._run_command, self._context(request, person), fields)
 
@@ -473,10 +470,10 @@ class Site:
             answer = submit(context, command, fields)
         except QueueError as error:
             self._reads.renew()  # the page may have been out of date
-            return self._failed(context, error)
+            return self._failed(context, error, errors.of_command(context, error, fields))
         if isinstance(answer, Ask):
-            back = command.back(context.to, fields)
-            return _uncached(self._render("ask.html", context, title=answer.label, ask=answer, back=back))
+            variables = {"ask": answer, "back": command.back(context.to, fields), "mistyped": fields.get("typed")}
+            return _uncached(self._render("ask.html", context, title=answer.label, **variables))
         return RedirectResponse(answer, 303)
 
 
@@ -492,14 +489,6 @@ def _may_ask(button: Ask) -> bool:
 
 def _uncached(html: bytes, status: int = 200) -> Response:
     return Response(html, status, media_type="text/html", headers={"Cache-Control": "no-store"})
-
-
-def _back(to: Links, fields: Mapping[str, str]) -> str:
-    """Return the page that a command came from, or the home page if that is unknown."""
-    try:
-        return order_of(fields).back(to, fields)
-    except QueueError:
-        return to.page("")
 
 
 def _cookie(request: Request, to: Links) -> dict[str, Any]:

@@ -148,4 +148,9 @@ def _back(to: Links, fields: Mapping[str, str]) -> str:
     return to.page("approvals", tenant=fields["of"]) if fields.get("of") else to.page("approvals")
 
 
-bring({verb: Command(Role.OPERATE, partial(_ask, verb), partial(_answer, verb), _back) for verb in _VALUES})
+bring(
+    {
+        verb: Command(Role.OPERATE, partial(_ask, verb), partial(_answer, verb), _back, inputs=("reason",))
+        for verb in _VALUES
+    }
+)

@@ -85,7 +85,7 @@ def _failures(context: PageContext) -> Iterator[Problem]:
             commands=buttons_of(context, group),
             note=REFUSED if is_refused(context, group) else "",
         )
-        yield _with_beginning(context, row, name, _began_ms(context, group))
+        yield _with_beginning(context, row, name, _began_ms(context, group), group)
     if more := len(groups[SHOWN_MAX:]):
         yield Problem(f"{more:,} more", "reason" if more == 1 else "reasons", to.page("failures"), "See all")
     listed = {group.cause.name for group in groups}
@@ -114,13 +114,18 @@ def _began_ms(context: PageContext, group: Group) -> int:
     return group.known.oldest_ms if minute is None else minute * MINUTE_MS
 
 
-def _with_beginning(context: PageContext, row: Problem, name: str, began_ms: int) -> Problem:
+def _with_beginning(
+    context: PageContext, row: Problem, name: str, began_ms: int, group: Group | None = None
+) -> Problem:
     """Add when a job type began to fail, and the last deploy in the hours before."""
     minute = began_ms // MINUTE_MS
+    # Statistics only tell the minute. A deploy that came after one of its failures may be the fix.
+    failures_ms = (group.known.oldest_ms, group.known.newest.finished_ms) if group else ()
+    until_ms = min([(minute + 1) * MINUTE_MS - 1, *(at_ms for at_ms in failures_ms if at_ms >= began_ms)])
     versions = [
         str(one.fields.get("version"))
         for one in changes_since(context, 0).changes
-        if one.what == DEPLOY and one.before and began_ms - BACK_MS <= one.at_ms < (minute + 1) * MINUTE_MS
+        if one.what == DEPLOY and one.before and began_ms - BACK_MS <= one.at_ms <= until_ms
     ]
     row = row._replace(tone="critical", since=context.when(began_ms))
     if not versions:

@@ -16,12 +16,15 @@ from callboard.core.text.printable import printable, quoted, truncated
 from callboard.web.charts import number
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
+
     from callboard.core.monitoring.changes import Changed, Changes
     from callboard.web.page_context import PageContext
 
 LABEL_MAX: Final = 20
 _CHARACTER_PERCENT: Final = 2.5
 """The width of a label's character on the narrowest axis."""
+_VAGUE_VERBS: Final = ("set", "gave")
 COMMANDS_SHOWN: Final = 5
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _FORMAT: Final = "%Y-%m-%dT%H:%MZ"
@@ -60,11 +63,16 @@ def kind_of(one: Changed) -> str:
     return {DEPLOY: "deploy", LEADER: "leader"}.get(one.what, "command")
 
 
-def _label(one: Changed) -> str:
+def _labels(one: Changed) -> list[str]:
+    """Return the labels for a change, the longest first. None is a bare verb."""
     if one.what == DEPLOY:
-        return truncated(printable(f"deploy {one.fields.get('version')}"), LABEL_MAX)
-    _, did, about, _ = words_of(one).parts
-    return "new leader" if one.what == LEADER else truncated(f"{did.partition(' ')[0]} {about}".strip(), LABEL_MAX)
+        return [truncated(printable(f"deploy {one.fields.get('version')}"), LABEL_MAX), "deploy"]
+    if one.what == LEADER:
+        return ["new leader"]
+    _, did, about, rest = words_of(one).parts
+    verb, whole = did.partition(" ")[0], f"{did}{about}{rest}"
+    short = f"{verb} {about}" if about and verb not in _VAGUE_VERBS else whole
+    return [truncated(label, LABEL_MAX) for label in (short, about) if label]
 
 
 def _place(taken: list[tuple[float, float]], at: float, width: float) -> str:
@@ -76,7 +84,9 @@ def _place(taken: list[tuple[float, float]], at: float, width: float) -> str:
     return ""
 
 
-def marks(context: PageContext, first_ms: int, last_ms: int, cause: Changed | None = None) -> Markup:
+def marks(
+    context: PageContext, first_ms: int, last_ms: int, cause: Changed | None = None, blamed: Collection[str] = ()
+) -> Markup:
     """Draw changes as labelled links, the most significant first, as far as there is room.
 
     The script also links the `.past` charts beside them to their minutes.
@@ -86,14 +96,20 @@ def marks(context: PageContext, first_ms: int, last_ms: int, cause: Changed | No
         first_ms: The start of the axis.
         last_ms: Its end. Changes in the following minute are drawn there too.
         cause: The change to draw in red.
+        blamed: The versions that the page names as a cause. Their deploys come first.
     """
     width_ms = max(1, last_ms - first_ms)
     shown = [one for one in changes_since(context, first_ms).changes if first_ms <= one.at_ms < last_ms + MINUTE_MS]
     taken: list[tuple[float, float]] = []
     drawn: list[Markup] = []
-    for one in sorted(shown, key=lambda one: (one != cause, one.what != DEPLOY, one.what == LEADER, -one.at_ms)):
-        at, label = min(99.5, (one.at_ms - first_ms) / width_ms * 100), _label(one)
-        for words in (label,) if one.what == LEADER else (label, label.partition(" ")[0]):
+
+    def rank(one: Changed) -> tuple[bool, bool, bool, bool, int]:
+        is_blamed = one.what == DEPLOY and str(one.fields.get("version")) in blamed
+        return one != cause, not is_blamed, one.what != DEPLOY, one.what == LEADER, -one.at_ms
+
+    for one in sorted(shown, key=rank):
+        at = min(99.5, (one.at_ms - first_ms) / width_ms * 100)
+        for words in _labels(one):
             if anchor := _place(taken, at, (len(words) + 1) * _CHARACTER_PERCENT):
                 href, kind = link_to(context, one.at_ms // MINUTE_MS), "cause" if one == cause else kind_of(one)
                 title = f"{context.when(one.at_ms)}: {words_of(one).text}"
@@ -103,10 +119,10 @@ def marks(context: PageContext, first_ms: int, last_ms: int, cause: Changed | No
     return _MARKS.format(first_ms, last_ms, context.to.page("changes"), hidden, Markup().join(drawn))
 
 
-def marks_of_minutes(context: PageContext, now_ms: int, minutes: int) -> Markup:
+def marks_of_minutes(context: PageContext, now_ms: int, minutes: int, blamed: Collection[str] = ()) -> Markup:
     """Draw the markers for an axis that shows the last complete minutes."""
     last_ms = now_ms - now_ms % MINUTE_MS
-    return marks(context, last_ms - minutes * MINUTE_MS, last_ms)
+    return marks(context, last_ms - minutes * MINUTE_MS, last_ms, blamed=blamed)
 
 
 def recent_commands(context: PageContext, queue: str) -> list[tuple[str, str, str]]:

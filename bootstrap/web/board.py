@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.monitoring.waiting import earliest
 from callboard.core.text.printable import count
 from callboard.web.activity import activity
 from callboard.web.attention import problems
+from callboard.web.axis import marks_of_minutes
 from callboard.web.queues import queue_table
 
 if TYPE_CHECKING:
@@ -32,6 +34,7 @@ def page(context: PageContext) -> dict[str, Any]:
     status, found = context.now.status, problems(context)
     first = next((one for one in found if one.tone), None)
     busiest = sorted(status.queues, key=lambda one: -(one.ready + one.running + one.delayed))[:ROWS_MAX]
+    blamed = [one.deploy[0] for one in found if one.deploy]
     is_calm = status.health == "healthy" and not status.jobs.failed_jobs
     return {
         "headline": (first and first.headline)
@@ -41,7 +44,8 @@ def page(context: PageContext) -> dict[str, Any]:
         "problems": found,
         "more": len(status.queues) - len(busiest),
         **queue_table(context, sorted(busiest, key=lambda one: one.queue), with_totals=True),
-        **activity(context),
+        **activity(context, blamed),
+        "marks_of_minutes": partial(marks_of_minutes, context, blamed=blamed),
     }
 
 

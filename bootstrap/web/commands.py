@@ -71,7 +71,7 @@ class Command:
         back: Returns the URL to show afterwards.
         preview: Builds the question from a dry run. Its fields name exactly what the answer applies to.
         version: Reads the subject's version from the store, to compare it with the field SHOWN.
-        inputs: The fields that the user fills in, to compare them with the field PREFILLED.
+        inputs: The fields that the user fills in, to compare them with the field PREFILLED. `a` also stands for `a.b`.
     """
 
     role: Role

@@ -14,7 +14,7 @@ from callboard.core.definitions.argument_keys import filled
 from callboard.core.definitions.options import CARRIED, HEADERS_MAX, STORED, JobOptions, patterns_in
 from callboard.core.definitions.typed_values import without_unset
 from callboard.core.durable.restarts import digest_of, lineage_of, mark_as_fork
-from callboard.core.errors import CodecError, Conflict, InvalidArgument, QueueError
+from callboard.core.errors import CodecError, Conflict, InvalidArgument, QueueError, UnknownJob
 from callboard.core.lifecycle import FINISHED
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.registry import registry
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from callboard.core.body import Body
+    from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.records import JobRecord
     from callboard.web.page_context import Links, PageContext
 
@@ -44,6 +45,7 @@ FROM: Final = "edited-from"
 PREFIX: Final = "edited-"
 """The beginning of the new job's id."""
 _FIELD: Final = "argument."
+_TEXTS: Final = ("str", "str|None")
 _LOG: Final = logging.getLogger("callboard.orders")
 
 
@@ -53,12 +55,14 @@ class Argument(NamedTuple):
     Attributes:
         field: The form field's name. Empty if the argument is read-only.
         kind: `text`, `JSON`, or the reason it can't be edited.
+        is_default: The push left it out. So does the new one, if the field stays empty.
     """
 
     name: str
     text: str
     field: str
     kind: str
+    is_default: bool = False
 
 
 def refusal(context: PageContext, job: JobRecord) -> str:
@@ -92,7 +96,18 @@ def arguments_of(context: PageContext, job: JobRecord) -> list[Argument]:
         else:
             text = value_text(value, CALL_MAX + 1)
             found.append(Argument(name, truncated(text, CALL_MAX), "", kind))
+    with suppress(UnknownJob):  # the push will say so
+        spec = context.reads.get(("spec", job.name), lambda: _spec_of(context, job.name))
+        found += [
+            Argument(name, "", _FIELD + name, "text" if spec.types.get(name) in _TEXTS else "JSON", is_default=True)
+            for name in spec.fields
+            if name not in body.arguments
+        ]
     return found
+
+
+def _spec_of(context: PageContext, name: str) -> JobSpec:
+    return context.client.job_spec(name) if registry.find(name) is None else registry.spec(name)
 
 
 def _original_body(body: Body) -> Body:
@@ -193,7 +208,7 @@ def _options(context: PageContext, job: JobRecord, body: Body) -> dict[str, Any]
 
 def _derived_options(context: PageContext, name: str, body: Body) -> JobOptions:
     """Return the options that the job's definition derives from its arguments. Raises UnknownJob."""
-    spec = context.client.job_spec(name) if registry.find(name) is None else registry.spec(name)
+    spec = _spec_of(context, name)
     if (patterns := patterns_in(spec.options, JobOptions())) is not None:
         with suppress(InvalidArgument):  # the original push must have set them explicitly
             return filled(name, patterns, body, spec.key_defaults, spec.positional)
@@ -204,4 +219,4 @@ def _to_new(to: Links, fields: Mapping[str, str]) -> str:
     return to.job(_new_id(fields))
 
 
-bring({ORDER: Command(ROLE, ask, _run, _to_new, version=_version)})
+bring({ORDER: Command(ROLE, ask, _run, _to_new, version=_version, inputs=(_FIELD.rstrip("."),))})

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import csv
 import io
-import math
 import re
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.storage.job_states import in_parts
+from callboard.core.scheduling.debounce import record_of
 from callboard.core.text.printable import json_text, storable
 from callboard.reads.jobs import records_by_id, shown_body, shown_result, shown_value, view_of
 from callboard.web.redaction import HIDDEN
-from callboard.web.search import find
+from callboard.web.search import find_all
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -55,9 +55,8 @@ _FIELDS: Final = (
 
 
 def export(context: PageContext, kind: str) -> Iterator[str]:
-    """Return the file in chunks. The search finishes before the first chunk. Raises QueueError."""
-    ids = [one.id for one in find(context, context.query.get("q", ""), scan_s=math.inf).targets]
-    rows = _read(context, ids)
+    """Return all matches as a file, in chunks. Raises QueueError at once if the search is invalid."""
+    rows = _read(context, find_all(context, context.query.get("q", "")))
     if kind != "csv":
         return _json(rows)
     if context.times.is_local:  # the request comes from a browser
@@ -65,10 +64,12 @@ def export(context: PageContext, kind: str) -> Iterator[str]:
     return _csv(_FIELDS, ([_cell(value) for value in _plain(row).values()] for row in rows))
 
 
-def _read(context: PageContext, ids: Sequence[str]) -> Iterator[dict[str, Any]]:
-    for part in in_parts(ids, _SLICE):
-        records = records_by_id(context.client.store, part)
-        yield from (_row(context, records[job_id]) for job_id in part if job_id in records)
+def _read(context: PageContext, ids: Iterator[str]) -> Iterator[dict[str, Any]]:
+    store = context.client.store
+    while part := list(islice(ids, _SLICE)):
+        records = records_by_id(store, part)
+        jobs = (records.get(job_id) or record_of(store, job_id, store.job) for job_id in part)  # it may be debounced
+        yield from (_row(context, job) for job in jobs if job is not None)
 
 
 def _row(context: PageContext, record: JobRecord) -> dict[str, Any]:

@@ -9,8 +9,9 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.commands.retry_all import skip_reasons
+from callboard.core.commands.retry_now import waits_to_retry
 from callboard.core.errors import CodecError, QueueError
-from callboard.core.lifecycle import LIVE
+from callboard.core.lifecycle import LIVE, Event
 from callboard.core.monitoring import causes
 from callboard.core.monitoring.attention import DIED, burst
 from callboard.core.monitoring.causes import OTHERS, WRAPPERS, Cause, Count, Counted, added, group_of
@@ -46,12 +47,14 @@ class Group(NamedTuple):
         remedy: The way to recover the newest job.
         tried: The outcome of a trial retry: "waits", "works" or "failed". Empty if there was none.
         is_retryable: False if a bulk retry would skip the job that `remedy` names.
+        trial: The id of the job of that trial.
         doubt: A format string for the count, which is approximate while counting is in progress.
     """
 
     known: Known
     remedy: Remedy
     tried: str = ""
+    trial: str = ""
     doubt: str = "{}"
     is_retryable: bool = True
 
@@ -99,6 +102,13 @@ class Failed(NamedTuple):
     def urgent(self) -> list[Group]:
         """The groups that need attention now."""
         return [group for group in self.groups if group.urgent]
+
+
+def _has_failed_since(job: JobRecord, since_ms: int) -> bool:
+    """Return True if a run of a retried job has failed, even if it has attempts left."""
+    if job.state is JobState.FAILED:
+        return (job.finished_ms or 0) >= since_ms
+    return waits_to_retry(job) or any(run.end == Event.RETRY.value and run.ended_ms > since_ms for run in job.history)
 
 
 class Failures:
@@ -157,7 +167,14 @@ class Failures:
         advice = remedies(store, list(own.values()))
         skipped = skip_reasons(store, [one.retry for one in advice.values()]) if advice else {}
         groups = tuple(
-            Group(known, advice[job.id], self._outcome(known, records), doubt, advice[job.id].retry.id not in skipped)
+            Group(
+                known,
+                advice[job.id],
+                self._outcome(known, records),
+                self._tried.get(known.cause, ("",))[0],
+                doubt,
+                advice[job.id].retry.id not in skipped,
+            )
             for known, job in own.items()
         )
         return Failed(
@@ -224,7 +241,7 @@ class Failures:
         if record.state is JobState.COMPLETED:  # this proves nothing about later failures
             return "works" if known.newest.finished_ms <= (record.finished_ms or 0) else ""
         top = records.get(retried, record)
-        if any(one.state is JobState.FAILED and (one.finished_ms or 0) >= at_ms for one in (record, top)):
+        if any(_has_failed_since(one, at_ms) for one in (record, top)):
             return "failed"
         return "waits" if record.state in LIVE or top.state in LIVE else ""
 

@@ -6,7 +6,9 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.cluster.command_check import FORGET_MAX
+from callboard.core.commands.retry_all import skip_reasons
 from callboard.core.errors import NotFound
+from callboard.core.lifecycle import Event
 from callboard.core.messages import RetryFailed, RetryJobs
 from callboard.core.monitoring.stored_causes import failed_for
 from callboard.core.storage.job_states import in_parts
@@ -18,11 +20,13 @@ from callboard.web.commands import Ask, Command, bring, buttons, field, number_i
 from callboard.web.job_commands import retry_dry_run
 
 if TYPE_CHECKING:
+    from callboard.core.records import JobRecord
     from callboard.web.commands import Fields
     from callboard.web.failed import Group
     from callboard.web.page_context import PageContext
 
 _GONE: Final = "no longer failed, or run again since"
+_CANDIDATES_MAX: Final = 20
 
 
 def buttons_of(context: PageContext, group: Group) -> list[Ask]:
@@ -56,18 +60,29 @@ def _trial_button(fields: Fields) -> Ask:
 
 
 def _retry_newest(context: PageContext, fields: Fields) -> str:
-    """Retry the newest job that the page had counted, whose arguments are the most likely to be valid still."""
+    """Retry one of the jobs that the page had counted.
+
+    The newest has the arguments that are most likely to be valid still. But one that fails again is the newest again,
+    and would keep the others from their trial, so those with fewer retries come first.
+    """
     group, store = _group(context, fields), context.client.store
     now_ms = store.store_now_ms()
     until_ms = min(number_in(fields, "until"), now_ms) if fields.get("until") else now_ms
-    newest = next((job for page in failed_for(store, group.key, until_ms, 1) for job in page), None)
-    if newest is None:
+    jobs = next(filter(None, failed_for(store, group.key, until_ms, _CANDIDATES_MAX)), None)
+    if jobs is None:
         raise NotFound("nothing was retried: the jobs that were shown have been retried or forgotten since")
-    job = remedies(store, [newest])[newest.id].retry
+    tops = {job_id: remedy.retry for job_id, remedy in remedies(store, jobs).items()}
+    skipped = skip_reasons(store, list(tops.values()))
+    newest = min(jobs, key=lambda one: (tops[one.id].id in skipped, _operator_retries(one)))
+    job = tops[newest.id]
     retry_dry_run(context, [job.id], now_ms)
     context.order(RetryFailed(job.id, job.token))
     context.kept.failures.tries(group.cause, newest.id, now_ms, job.id)
     return ""  # its row follows the trial
+
+
+def _operator_retries(job: JobRecord) -> int:
+    return sum(run.end == Event.OPERATOR_RETRY.value for run in job.history)
 
 
 def _rest_button(fields: Fields) -> Ask:

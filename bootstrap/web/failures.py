@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.durable.refusals import refused_among
-from callboard.core.monitoring.search import typed
 from callboard.core.text.printable import count
 from callboard.web import charts
 from callboard.web.failure_commands import buttons_of
+from callboard.web.family import has_failed_compensation
 
 if TYPE_CHECKING:
     from callboard.web.failed import Group
@@ -54,15 +54,15 @@ def _when(context: PageContext, group: Group) -> str:
 
 
 def _row(context: PageContext, group: Group) -> dict[str, Any]:
-    search = f"state:failed {typed('name', group.cause.name)} {typed('error', group.cause.kind)}"
     return {
         "group": group,
         "place": group.cause.place if group.cause.in_code else "",
         "when": _when(context, group),
         "past": charts.marks(group.known.minutes[-context.now.minutes :], f"{group.number} failed"),
         "note": _TRIALS.get(group.tried, REFUSED if is_refused(context, group) else ""),
+        "is_undo_failed": has_failed_compensation(context, group.remedy),
         "actions": buttons_of(context, group),
-        "list": context.to.page("jobs", q=search),
+        "list": context.to.page("jobs", q=f"state:failed cause:{group.key}"),
     }
 
 

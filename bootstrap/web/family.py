@@ -5,8 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.durable.restarts import lineage_of
+from callboard.core.durable.sagas import saga_of
 from callboard.core.monitoring.family import describe_progress
+from callboard.core.records import JobState
+from callboard.core.storage.ids import flow_of
 from callboard.reads.family import SHOWN_MAX, parent_id, read_children, remedy_of
+from callboard.reads.jobs import records_by_id
 from callboard.web.commands import buttons
 from callboard.web.edit_job import PREFIX
 from callboard.web.job_commands import job_version
@@ -41,6 +45,7 @@ def relatives(context: PageContext, job: JobRecord) -> list[tuple[str, str, str]
     found += [
         (words, other, context.to.job(other))
         for words, other in (
+            ("It compensates job", context.read(saga_of, flow_of(job.id))),
             ("An edited copy of job" if job.id.startswith(PREFIX) else "A fork of job", lineage.original),
             ("It was edited and run as" if lineage.fork.startswith(PREFIX) else "It was forked as", lineage.fork),
             ("It was replaced by job", remedy.successor),
@@ -51,8 +56,17 @@ def relatives(context: PageContext, job: JobRecord) -> list[tuple[str, str, str]
         found.append(("It failed because of job", remedy.cause, context.to.job(remedy.cause)))
     if remedy.compensated:
         href = context.to.flow(remedy.undo) if remedy.undo else context.to.job(remedy.compensated)
-        found.append(("No retry helps, as compensations have begun:", remedy.undo or remedy.compensated, href))
+        words = "No retry helps, as compensations have begun:"
+        if has_failed_compensation(context, remedy):
+            words = "A compensation has failed. Retry that, not this job:"
+        found.append((words, remedy.undo or remedy.compensated, href))
     return found
+
+
+def has_failed_compensation(context: PageContext, remedy: Remedy) -> bool:
+    """Return True if the compensations that a remedy names have ended with a failure."""
+    undo = context.read(records_by_id, (remedy.undo,)).get(remedy.undo) if remedy.undo else None
+    return undo is not None and undo.state is JobState.FAILED
 
 
 def retry_buttons(context: PageContext, job: JobRecord) -> list[Ask]:

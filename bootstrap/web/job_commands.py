@@ -88,7 +88,8 @@ def _selected(context: PageContext, fields: Fields) -> list[str]:
         return _ids(fields)
     if not fields.get("q", "").strip():
         raise InvalidArgument("no job is selected: give an id or a search")
-    until_ms, found = _until_ms(context, fields), find(context, fields["q"], scan_s=math.inf)
+    until_ms = _until_ms(context, fields)
+    found = find(context, fields["q"], after=fields.get("after", ""), scan_s=math.inf)
     return [one.id for one in found.checked_targets() if one.changed_ms <= until_ms][: number_in(fields, "jobs")]
 
 
@@ -169,7 +170,7 @@ def _button(order: str, fields: Fields) -> Ask:
         order,
         f"{verb} {number}{now}{'…' * (order in _IRREVERSIBLE)}",
         f"{verb} {count(jobs, 'job')}{now}?",
-        {name: fields[name] for name in ("id", "q", "jobs", "until", "skipped") if fields.get(name)},
+        {name: fields[name] for name in ("id", "q", "after", "jobs", "until", "skipped") if fields.get(name)},
         str(jobs) if order in _IRREVERSIBLE else "",
         tone,
     )

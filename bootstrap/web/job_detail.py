@@ -158,7 +158,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "queue": record.queue,
         "flow": flow_of(job_id) if is_member(job_id) or is_flow(record) else "",
         "sentence": describe_state(context, record),
-        "attempt": attempts_text(record) if attempts_begun(record) else "none yet",
+        "attempt": _attempt(record),
         "dates": _dates(context, record),
         **_buttons(context, found),
         "relatives": family.relatives(context, found),
@@ -190,6 +190,17 @@ def page(context: PageContext) -> dict[str, Any]:
         "job_keys": [(key, context.to.page("work", key=key)) for key in tenant_and_keys(record.key_spec)[1]],
         "tags": [(tag, context.to.page("jobs", q=typed("tag", tag))) for tag in view_of(record).tags],
     }
+
+
+def _attempt(record: JobRecord) -> str:
+    """Describe the job's attempts. An operator's retry resets their count, and a run that ends in a wait uses none."""
+    if attempts_begun(record):
+        return attempts_text(record)
+    if any(run.end == Event.OPERATOR_RETRY.value for run in record.history):
+        return "none since its retry"
+    if may_have_run(record.history):
+        return "none used up"
+    return "none" if record.state in FINISHED else "none yet"
 
 
 def _earlier_errors(context: PageContext, record: JobRecord) -> list[tuple[int, ErrorRow]]:

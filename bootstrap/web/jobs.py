@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core import tags
 from callboard.core.checks import NAME_MAX
 from callboard.core.durable.restarts import repairs_of
-from callboard.core.errors import InvalidArgument, NotFound
+from callboard.core.errors import InvalidArgument
 from callboard.core.monitoring.previews import has_mask
 from callboard.core.monitoring.search import Term, fits, terms_of, typed, words_of
 from callboard.core.monitoring.state_names import STATE_NAMES, jobs_in_state
@@ -16,8 +16,9 @@ from callboard.core.monitoring.waits import key_waits
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.key_lists import key_of_list
 from callboard.core.text.printable import count
-from callboard.reads.jobs import STATES, view_of
+from callboard.reads.jobs import view_of
 from callboard.reads.workflows import is_flow
+from callboard.web.access import Role
 from callboard.web.commands import Ask, buttons
 from callboard.web.export import KINDS
 from callboard.web.filters import ALL_JOBS, menus
@@ -71,22 +72,20 @@ def page(context: PageContext) -> dict[str, Any]:
     query, after = Query.of(text), context.query.get("after", "")
     if not query.state and len(text) <= NAME_MAX and text.split() == [text] and context.read(find_job, text):
         raise ElsewhereError(context.to.job(text))
-    if query.state and query.state not in STATES:
-        raise NotFound(f"there is no state {query.state[:60]!r}; there are {', '.join(STATES)}")
     skip = int(digits) if (digits := context.query.get("skip", "")[:9]).isdecimal() else 0
     found = find(context, text, SCAN_MAX if query.searches else SHOWN_MAX, after, skip=skip)
     number = len(found.targets) if query.searches else _count(context, query.state, query.queue)
     named = [] if after or skip else matching_names(context, query)
     checked = _checked_for_retry(context, query, number, found)
-    retry_hint = _retry_hint(checked, number) if query.state else ""
+    buttons_hint = _retry_hint(checked, number) if query.state else _state_hint(context, found)
     return {
         "query": text,
         "state": query.state,
         "states": {name: f"{_count(context, name):,}" for name in STATE_NAMES},
         "named": named,
         "sentence": _sentence(found, query, number, later=bool(after) and query.searches),
-        "under": _subheading(found, query, number, skip) + _tag_hint(context, query) + retry_hint,
-        "actions": [] if after or skip else _actions(context, query, number, found, checked),
+        "under": _subheading(found, query, number, skip) + _tag_hint(context, query) + buttons_hint,
+        "actions": [] if after and not query.terms else _actions(context, query, number, found, checked),
         "titles": _TITLES.get(query.state, ("Waits for", "How long")),
         "rows": job_rows(context, found),
         "menus": menus(context, query, found),
@@ -122,12 +121,12 @@ def _count(context: PageContext, state: str, queue: str | None = None) -> int:
 def _sentence(found: Found, query: Query, number: int, *, later: bool) -> str:
     """Return the headline. `later` is True if earlier pages scanned other jobs."""
     if number:
-        so_far = " so far" if query.searches and not (found.whole or found.tag_whole) else ""
+        so_far = " so far" if query.searches and not found.whole else ""
         jobs = count(number, "further job" if later else "job")
         return f"{jobs} {'matches' if number == 1 else 'match'}{so_far}."
     if found.whole:
         return f"No {'further ' if later else ''}job matches."
-    return "No job in the index matches." if found.tag_whole else "No match so far."
+    return "No match so far."
 
 
 def _tag_hint(context: PageContext, query: Query) -> str:
@@ -153,7 +152,7 @@ def _subheading(found: Found, query: Query, number: int, skip: int) -> str:
     if found.tag and found.whole:
         return f"The tag {found.tag} was looked up, and all other jobs were searched.{shown}"
     if found.tag_whole:
-        return f"All jobs with the tag {found.tag} were looked up. Search further for jobs that are in no index.{shown}"
+        return f"All jobs with the tag {found.tag} were looked up. Search further for others that match.{shown}"
     if found.whole:
         return f"All {scanned} searched.{shown}"
     return f"{scanned} searched; there are more{f' with the tag {found.tag}' if found.tag else ''}.{shown}"
@@ -176,6 +175,13 @@ def _retry_hint(checked: Found, number: int) -> str:
     return "".join(f" {jobs:,}{among} can't be retried: {reason}." for reason, jobs in reasons)
 
 
+def _state_hint(context: PageContext, found: Found) -> str:
+    """Return a sentence on the bulk buttons, which a search of all states lacks."""
+    state = next((name for job in found.shown if (name := job.state.name.lower()) in _COMMANDS), "")
+    is_needed = state and len(found.targets) > 1 and context.may(Role.OPERATE)
+    return f" For buttons that act on all matches, add a state, such as state:{state}." if is_needed else ""
+
+
 def _latest_ms(found: Found) -> int:
     """Return the time of the latest change among the matches. What changes after it was not shown."""
     return max((one.changed_ms for one in found.targets), default=0)
@@ -190,6 +196,7 @@ def _actions(context: PageContext, query: Query, number: int, found: Found, chec
     fields = {"q": query.text, "jobs": str(number if is_all else min(number, SCAN_MAX))}
     # The plain lists have read only one page, but that of failed jobs begins with the latest.
     fields["until"] = str(_latest_ms(found) if is_all else context.now.now_ms)
+    fields["after"] = context.query.get("after", "")
     names = _COMMANDS.get(query.state, ())
     if skipped := len(checked.not_retryable):
         fields["skipped"] = str(skipped)

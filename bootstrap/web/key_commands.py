@@ -9,6 +9,7 @@ from __future__ import annotations
 from datetime import datetime, time, timedelta
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.checks import DELAY_MAX_S
 from callboard.core.cluster.command_check import check_key_name
 from callboard.core.durable.restarts import digest_of
 from callboard.core.errors import InvalidArgument
@@ -145,6 +146,8 @@ def limit_command(fields: Fields) -> SetKeyLimit:
         per_s = float(fields.get("per_s", "").strip() or 1)
     except ValueError:
         raise InvalidArgument(f"the time of a rate must be seconds, not {fields['per_s'][:60]!r}") from None
+    if not 0 < per_s <= DELAY_MAX_S:
+        raise InvalidArgument(f"the time of a rate must be more than 0 seconds and at most ten years, not {per_s:g}")
     return SetKeyLimit(field(fields, "key"), running, rate, per_s)
 
 

@@ -100,7 +100,7 @@ def _preview(context: PageContext, bulk: Bulk) -> tuple[BulkReport, bool]:
             return report, True
         bulk.run(JobFilter(ids=tuple(job_ids[:room])), dry_run=True, report=report)
         del job_ids[:room]
-    return report, not (found.whole or found.tag_whole)
+    return report, not found.whole
 
 
 def _action(fields: Mapping[str, str]) -> BulkAction:

@@ -63,7 +63,7 @@ def page(context: PageContext) -> dict[str, Any]:
     elif not rows:
         sentence = "There are no cron entries."
     elif (first_ms := nexts[rows[0].name]) is None:
-        sentence = "Nothing fires any more." if found.next is None else "These cron entries don't fire."
+        sentence = "These cron entries are paused or have ended."
     else:
         sentence = f"Next is {title_of(rows[0])}, at {context.times.day(first_ms, now_ms)}."
     asked = {"q": query} if query else {}

@@ -15,11 +15,13 @@ from callboard.core.checks import single_values
 from callboard.core.commands.retry_all import skip_reasons
 from callboard.core.definitions.argument_keys import stored_tag
 from callboard.core.error_record import read_error
-from callboard.core.errors import InvalidArgument
+from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.kv.values import LIST_NAME_MAX, NUMBER_MAX
+from callboard.core.monitoring.causes import cause_of
 from callboard.core.monitoring.job_filter import JobFilter, error_texts, filter_of, tags_of
-from callboard.core.monitoring.search import SEARCH_MAX, Term, fits, pairs_of, terms_of
+from callboard.core.monitoring.search import KEYS, SEARCH_MAX, Term, fits, pairs_of, terms_of
 from callboard.core.records import JobState, PageMark
+from callboard.core.scheduling import debounce
 from callboard.core.storage.history import changed_ms
 from callboard.core.storage.key_lists import tenant_and_keys
 from callboard.reads.jobs import STATES, count_jobs, records_by_id, scan_newest, view_of
@@ -27,7 +29,7 @@ from callboard.reads.step_search import matching
 from callboard.web.job_texts import value_text
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from callboard.core.monitoring.step_views import StepView
     from callboard.core.ports import JobStore
@@ -37,17 +39,14 @@ if TYPE_CHECKING:
 CONDITIONS: Final = ("since", "until", "step")
 _OF_STEP: Final = ("step_state", "result")
 """The keys that `JobFilter` decides; the latter only beside `step`."""
-_NEVER_EMPTY: Final = frozenset({"", "state", "queue", "name", "id", "tag", "tenant", "version", *CONDITIONS})
 _TEXT_MAX: Final = 2_000
 _TAGS_MAX: Final = 4
 """The maximum terms looked up in the tag index."""
 SCAN_MAX: Final = 10_000
 SCAN_S: Final = 1.0
 """A search stops after this many jobs or seconds, and can then be continued."""
-BESIDE_INDEX: Final = 1_000
-"""Jobs scanned in addition to a tag lookup: the same words may be in other jobs' arguments."""
 SHOWN_MAX: Final = 50
-_SLICE: Final = 250
+SLICE: Final = 250
 _READS_MAX: Final = 100
 """The maximum index reads per search. The index may list many deleted jobs."""
 _ORDERED: Final = frozenset(
@@ -56,6 +55,9 @@ _ORDERED: Final = frozenset(
 _INDEX: Final = "tag"
 """The tag index, searched first like another state. Its cursor is a position in `Query.tags` and a `tags.Mark`."""
 _INDEX_CURSOR: Final = re.compile(r"(\d)\.(-?\d{1,16})\.(\d{1,9})")
+_DEBOUNCED: Final = "debounced"
+"""The debounced jobs, which are delayed but have no row yet. The cursor is that of `debounce.records_from`."""
+_DEBOUNCED_CURSOR: Final = re.compile(r"(\d{1,15})\.(\d{1,6})")
 _ANY_STATE: Final = "any"
 """The scan of all states at once, which also finds a job that changes its state meanwhile."""
 _SEVERAL: Final = "*"
@@ -82,11 +84,11 @@ class Query:
 
     @classmethod
     def of(cls, text: str) -> Query:
-        """Parse a query. An unknown state matches nothing. Raises InvalidArgument."""
+        """Parse a query. Raises InvalidArgument."""
         _check_terms(text)
         terms = terms_of(text)
         named: Mapping[str, str] = {term.key: term.pattern for term in terms}
-        queue = next((word.partition(":")[2] for word in text.split() if word.startswith("queue:")), "")
+        queue = next((word.partition(":")[2] for word in text.split() if word.lower().startswith("queue:")), "")
         whole = queue and "*" not in queue and '"' not in queue
         rest = tuple(term for term in terms if term.key != "state" and not (whole and term == ("queue", queue.lower())))
         as_tags = {term: _as_tag(*pair) for term, pair in zip(terms, pairs_of(text), strict=True)}
@@ -128,6 +130,8 @@ class Query:
             return True
         sees = context.person.sees
         texts = _texts(context.shown(job._replace(result=None, history=())) if sees else job, sees=sees)
+        if any(term.key == "cause" for term in terms):  # of the stored error, as on the Failures page
+            texts["cause"] = (*texts.get("cause", ()), cause_of(job.name, read_error(job.error)).key)
         if any(term.key == "version" for term in terms):  # as in `JobFilter`, the name may then lack it
             texts["name"] += (job.name.partition("@")[0],)
         return all(_term_matches(term, self.as_tags[term], texts) for term in terms)
@@ -148,7 +152,7 @@ def _check_terms(text: str) -> None:
         raise InvalidArgument(f"a search has at most {SEARCH_MAX} characters")
     pairs = pairs_of(text)
     for key, value in pairs:
-        if key in _NEVER_EMPTY and not value.strip():
+        if (not key or key in KEYS) and not value.strip():
             raise InvalidArgument(f"the term {key or 'in quotes'} is empty: give it a value, or leave it out")
     single = ("state", "queue", *CONDITIONS, *(_OF_STEP if "step" in dict(pairs) else ()))
     single_values((key, value) for key, value in pairs if key in single and not (key == "queue" and "*" in value))
@@ -161,6 +165,9 @@ def _as_tag(key: str, value: str) -> str:
 
 def _term_matches(term: Term, tag: str, texts: Mapping[str, tuple[str, ...]]) -> bool:
     among = texts.get(term.key, ()) if term.key else [text for one in texts.values() for text in one]
+    name, sign, value = term.pattern.partition("=")
+    if not term.key and sign and fits(Term(name, value.strip('"')), texts.get(name, ())):  # as lists print arguments
+        return True
     return fits(term, among) or fits(Term("tag", tag), texts["tag"])
 
 
@@ -178,7 +185,7 @@ def _texts(job: JobRecord, *, sees: bool) -> dict[str, tuple[str, ...]]:
         "error": error_texts(read_error(job.error)) if sees else (view.error_kind, ""),
     }
     for name, value in view.arguments.items() if sees else ():
-        known[name] = (*known.get(name, ()), _text(value))
+        known[name.lower()] = (*known.get(name.lower(), ()), _text(value))
     return known
 
 
@@ -247,17 +254,44 @@ def find(
         scan_s: The time limit, SCAN_S by default.
         skip: The number of leading matches to omit from `shown`.
     """
+    key = ("found", text, scan_max, after, scan_s, skip, context.person.sees)
+    return context.reads.get(key, lambda: _searcher(context, text)(after, scan_max, scan_s, skip))
 
-    def search() -> Found:
-        query = Query.of(text)
-        if "result" in query.conditions and not context.person.sees:
-            raise InvalidArgument("your role may not see results, and so can't search by them")
-        wanted = filter_of(query.conditions, context.client.store.store_now_ms)
+
+def find_all(context: PageContext, text: str) -> Iterator[str]:
+    """Return the ids of all matches, however many jobs there are. The first scan is done at once, others on demand."""
+    search = _searcher(context, text)
+
+    def ids(found: Found) -> Iterator[str]:
+        seen: set[str] = set()  # a job may be in the index too, or move on to another state
+        while True:
+            yield from (one.id for one in found.targets if one.id not in seen)
+            if found.whole:
+                return
+            seen.update(one.id for one in found.targets)
+            found = search(found.next, SCAN_MAX, None, 0)
+
+    return ids(search("", SCAN_MAX, None, 0))
+
+
+def _searcher(context: PageContext, text: str) -> Callable[[str, int, float | None, int], Found]:
+    """Check a query, and return a function that scans for it from a cursor. Raises QueueError."""
+    query = Query.of(text)
+    if query.state and query.state not in STATES:
+        raise NotFound(
+            f"there is no state {query.state[:60]!r}; there are {', '.join(STATES)}. For an argument of that name, "
+            f"search for state={query.state[:60]}"
+        )
+    if "result" in query.conditions and not context.person.sees:
+        raise InvalidArgument("your role may not see results, and so can't search by them")
+    wanted = filter_of(query.conditions, context.client.store.store_now_ms)
+
+    def search(after: str, scan_max: int, scan_s: float | None, skip: int) -> Found:
         with context.kept.searching:
             until_s = time.monotonic() + (SCAN_S if scan_s is None else scan_s)
             return _Search(context, query, wanted, scan_max, until_s, skip).run(after)
 
-    return context.reads.get(("found", text, scan_max, after, scan_s, skip, context.person.sees), search)
+    return search
 
 
 @dataclass(slots=True)
@@ -283,8 +317,10 @@ class _Search:
         if _INDEX in marks:
             tag, mark = _in_index(marks[_INDEX], self.query)
             self._scan(marks, _INDEX, _indexed(store, self.query, tag, mark, self.left), self.left)
-            self.left = 0 if _INDEX in marks else min(self.left, BESIDE_INDEX)
-        for _ in range(2):  # the second pass gives unused budget to earlier states too
+        if _DEBOUNCED in marks and _INDEX not in marks:
+            most = max(1, self.left // len(marks))
+            self._scan(marks, _DEBOUNCED, _debounced(store, most, marks[_DEBOUNCED]), most)
+        for _ in range(0 if _INDEX in marks else 2):  # the second pass gives unused budget to earlier states too
             self._share(marks)
         if not self.query.state and (failed := [job for job in self.shown if job.state is JobState.FAILED]):
             self.not_retryable = skip_reasons(store, failed)
@@ -304,23 +340,24 @@ class _Search:
 
     def _share(self, marks: dict[str, str]) -> None:
         """Divide the scan budget among the states that have more jobs."""
-        states = [name for name in marks if name != _INDEX]
+        states = [name for name in marks if name not in {_INDEX, _DEBOUNCED}]
         for number, name in enumerate(states):
             most = -(-self.left // (len(states) - number))
             if most <= 0 or (self.scanned and time.monotonic() > self.until_s):
                 return
-            self._scan(marks, name, _slices(self.context, STATES.get(name), self.query.queue, most, marks[name]), most)
+            self._scan(
+                marks, name, job_slices(self.context, STATES.get(name), self.query.queue, most, marks[name]), most
+            )
 
     def _scan(
         self, marks: dict[str, str], name: str, slices: Iterator[tuple[Sequence[JobRecord], str]], most: int
     ) -> None:
         """Scan about `most` jobs, then update the source's cursor, or remove it at the end."""
         query, scanned, marks[name] = self.query, 0, ""
+        is_covered = name not in {_INDEX, _DEBOUNCED}
         for jobs, cursor in slices:
             scanned += len(jobs)
-            self._keep(
-                [job for job in jobs if (name != _INDEX or query.covers(job)) and query.matches(self.context, job)]
-            )
+            self._keep([job for job in jobs if (is_covered or query.covers(job)) and query.matches(self.context, job)])
             marks[name] = cursor
             if not cursor or scanned >= most or time.monotonic() > self.until_s:
                 break
@@ -350,6 +387,8 @@ def _first_marks(store: JobStore, query: Query) -> dict[str, str]:
     states = {name: "" for name in STATES if query.state in {"", name}}
     if not query.state and count_jobs(store, STATES.values(), None) < SCAN_MAX:
         states = {_ANY_STATE: ""}  # with more, each state gets a share, or completed jobs would hide the few failed
+    if query.searches and query.state in {"", "delayed"} and debounce.records_from(store, 0, 0, 1)[1]:
+        states[_DEBOUNCED] = ""
     tagged = {query.as_tags[term] for term in query.terms if term.key == "tag"}
     for number, tag in enumerate(query.tags):
         if tags.in_use(store) if tag in tagged else tags.read(store, tag, tags.Mark(), 1)[0]:
@@ -360,7 +399,9 @@ def _first_marks(store: JobStore, query: Query) -> dict[str, str]:
 def _marks_in(after: str, query: Query) -> dict[str, str]:
     """Parse the cursors from a URL. Raises InvalidArgument."""
     marks = dict(parse_qsl(after[1:], keep_blank_values=True)) if after.startswith(_SEVERAL) else {query.state: after}
-    if not all(name == _INDEX or (name in {*STATES, _ANY_STATE} and query.state in {"", name}) for name in marks):
+    if not all(
+        name in {_INDEX, _DEBOUNCED} or (name in {*STATES, _ANY_STATE} and query.state in {"", name}) for name in marks
+    ):
         raise InvalidArgument(f"invalid page cursor {after[:60]!r}")
     return marks
 
@@ -388,7 +429,7 @@ def _indexed(
     for _ in range(_READS_MAX):
         if mark is None or most <= 0:
             return
-        ids, mark = tags.read(store, tag, mark, min(_SLICE, most))
+        ids, mark = tags.read(store, tag, mark, min(SLICE, most))
         records = records_by_id(store, ids)
         most -= len(records)
         yield (
@@ -397,7 +438,17 @@ def _indexed(
         )
 
 
-def _slices(
+def _debounced(store: JobStore, most: int, after: str) -> Iterator[tuple[Sequence[JobRecord], str]]:
+    """Yield batches of debounced jobs, each with the next cursor. Raises InvalidArgument."""
+    if (match := _DEBOUNCED_CURSOR.fullmatch(after or "0.0")) is None:
+        raise InvalidArgument(f"invalid page cursor {after[:60]!r}")
+    mark: tuple[int, int] | None = int(match[1]), int(match[2])
+    while mark is not None:
+        jobs, mark = debounce.records_from(store, *mark, min(SLICE, most))
+        yield jobs, "" if mark is None else f"{mark[0]}.{mark[1]}"
+
+
+def job_slices(
     context: PageContext,
     state: JobState | None,
     queue: str | None,
@@ -405,11 +456,11 @@ def _slices(
     after: str,
 ) -> Iterator[tuple[Sequence[JobRecord], str]]:
     """Return batches of jobs with their cursors, in the state's own order if it has one, else newest first."""
-    size, store = min(_SLICE, most), context.client.store
+    size, store = min(SLICE, most), context.client.store
     if state is JobState.READY and queue is None:
         return _by_queue(store, [one.queue for one in context.now.status.queues if one.ready], most, after)
     if state is None:  # fewer reads, since Redis goes through all ids for each
-        size = min(4 * _SLICE, most)
+        size = min(4 * SLICE, most)
     elif state in _ORDERED:
         return _in_order(store, state, queue, size, mark_of(after))
     return scan_newest(store, state, queue, size, after or None)
@@ -430,7 +481,7 @@ def _by_queue(
         following = f"@{queues[number + 1]}" if number + 1 < len(queues) else ""
         mark = mark if queue == first else None
         while left > 0:
-            page = store.in_order(JobState.READY, queue, min(_SLICE, left), mark)
+            page = store.in_order(JobState.READY, queue, min(SLICE, left), mark)
             mark, left = page.next, left - len(page.jobs)
             yield page.jobs, following if mark is None else f"{mark_text(mark)}@{queue}"
             if mark is None:

@@ -130,9 +130,14 @@ def _slots_version(context: PageContext, fields: Fields) -> str:
     return _overrides_version({one.node: one.slots for one in desired if one.queue == fields["queue"]})
 
 
+def _slots(fields: Fields) -> int:
+    """Return the typed number of slots, or else the chosen one."""
+    return number_in(fields, "other_number" if fields.get("other_number", "").strip() else "slots")
+
+
 def _preview_scale(context: PageContext, fields: Fields) -> Ask:
     """Ask only if the command does more than its button says."""
-    queue, slots = fields["queue"], number_in(fields, "slots") if fields["order"] == "scale" else None
+    queue, slots = fields["queue"], _slots(fields) if fields["order"] == "scale" else None
     check_command(command := Scale(queue, slots))
     effects = effects_of(context.client.store, command)
     ask = COMMANDS[fields["order"]].ask(fields)._replace(effects=effects)
@@ -143,7 +148,7 @@ def _preview_scale(context: PageContext, fields: Fields) -> Ask:
 
 
 def _scale(context: PageContext, fields: Fields) -> str:
-    slots = number_in(fields, "slots")
+    slots = _slots(fields)
     context.order(Scale(fields["queue"], slots))
     return f"The override is {count(slots, 'slot')} on each node now."
 
@@ -258,7 +263,7 @@ bring(
             _to_queue,
             _preview_scale,
             _slots_version,
-            ["slots"],
+            ["slots", "other_number"],
         ),
         "unscale": Command(
             Role.OPERATE,

@@ -112,8 +112,8 @@ def page(context: PageContext) -> dict[str, Any]:
 
 
 def name_of(context: PageContext, root: JobRecord) -> str:
-    """Return the name that the application gave the workflow."""
-    return str(view_of(context.shown(root)).arguments.get("name") or "workflow")[:TEXT_MAX]
+    """Return the name that the application gave the workflow. As a job's name, every role sees it."""
+    return str(view_of(context.masks.masked(root)).arguments.get("name") or "workflow")[:TEXT_MAX]
 
 
 def _read(store: JobStore, flow_id: str) -> Details | None:

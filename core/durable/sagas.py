@@ -167,6 +167,16 @@ def undo_workflow_id(job_id: str, salt: int = 0) -> str:
     return f"{plain}.{sha256(f'{job_id} {salt}'.encode()).hexdigest()[:12]}" if salt else plain
 
 
+def saga_of(store: KvStore, flow_id: str) -> str:
+    """Return the job that a workflow compensates, or "" if there is none or its id was shortened."""
+    if not flow_id.startswith(COMPENSATIONS):
+        return ""
+    salted = flow_id.removeprefix(COMPENSATIONS)
+    # The id may have a salt, and up to two of its last dots may stand for MEMBER.
+    ids = {MEMBER.join(one.rsplit(".", dots)) for one in (salted, salted.rpartition(".")[0]) for dots in range(3)}
+    return next((job_id for job_id, undo in undone_by(store, sorted(ids)).items() if undo == flow_id), "")
+
+
 def workflow_of(flow_id: str, compensations: Sequence[NewJob]) -> list[NewJob]:
     """Return a workflow that runs the compensations one by one, the last first, however each ends."""
     steps: list[StepPlan] = []

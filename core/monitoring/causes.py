@@ -1,4 +1,4 @@
-"""Grouping of failed jobs by cause: the same job name, error type and location in the app's code.
+"""Grouping of failed jobs by cause: the same job name, error type and line in the app's code.
 
 Failed jobs are counted in slices. New failures appear only at the head, so they are counted once. Slices from which
 jobs were removed are recounted. `core/monitoring/stored_causes.py` reads the jobs and stores the count.
@@ -31,7 +31,7 @@ OTHERS: Final = ""
 """The key of the merged causes."""
 WRAPPERS: Final = "wrappers"
 """The key of the wrappers of child jobs. They are in the store's total, so they are counted, but never shown."""
-_FRAME: Final = re.compile(r'^\s*File "([^"]+)", line \d+, in (.+)$', re.MULTILINE)
+_FRAME: Final = re.compile(r'^\s*File "([^"]+)", line (\d{1,9}), in (.+)$', re.MULTILINE)
 _OTHERS: Final = re.compile(
     r"/(?:site|dist)-packages/|/lib(?:64)?/python\d|/callboard/(?:core|backends|actors)/|^<"
     r"|/callboard/(?:agents/\w+|openai_agents|pydantic_ai)\.py"
@@ -44,7 +44,7 @@ class Cause(NamedTuple):
     """The properties by which failed jobs are grouped.
 
     Attributes:
-        place: The file and function of the app's innermost frame or, without one, the message with digits removed.
+        place: The file, line and function of the app's innermost frame or else the message with digits removed.
         in_code: True if `place` is a location in the code.
     """
 
@@ -228,13 +228,13 @@ def cause_of(name: str, error: ErrorRecord) -> Cause:
 
 
 def place_of(traceback: str) -> str:
-    """Return the file and function of the app's innermost frame, or an empty string."""
-    frames = [(found[1], found[2]) for found in _FRAME.finditer(traceback) if is_own(found[1])]
+    """Return the file, line and function of the app's innermost frame, or an empty string."""
+    frames = [found.groups() for found in _FRAME.finditer(traceback) if is_own(found[1])]
     if not frames:
         return ""
-    path, function = frames[-1]
+    path, line, function = frames[-1]
     file = path.replace("\\", "/").rpartition("/")[2]
-    return f"{file}, {function[:_TEXT_MAX]}"
+    return f"{file}:{line}, {function[:_TEXT_MAX]}"
 
 
 def is_own(path: str) -> bool:

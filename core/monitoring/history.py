@@ -128,6 +128,8 @@ def describe_entry(entry: Entry, job: JobRecord, until: str) -> str:
         return f"{'failed with' if entry.state == 'failed' else 'failed, and the job caught'} {entry.error[0]}"
     if entry.winner:
         return f"{entry.winner} came first"
+    if entry.state == "awaited" and job.state not in LIVE:
+        return "had not come when the job ended"
     return {
         "done": f"done at attempt {entry.attempts + 1:,}" if entry.attempts else "done",
         "retrying": f"attempt {entry.attempts:,} failed"

@@ -11,14 +11,16 @@ if TYPE_CHECKING:
 
 SEARCH_MAX: Final = 500
 """The maximum length of a query, in characters."""
-_WORD: Final = re.compile(r'(?:([^\W\d][\w.-]*):(?!//))?(?:"([^"]*)"|(\S+))')
+_WORD: Final = re.compile(r'(?:([^\W\d][\w.-]*):(?!//))?(?:"([^"]*)"|(\w+="[^"]*"(?!\S)|\S+))')
+KEYS: Final = frozenset({"state", "queue", "name", "id", "tag", "tenant", "version", "since", "until", "step"})
+"""The keys that need a value. `State:failed` is the same as `state:failed`."""
 
 
 class Term(NamedTuple):
     """One condition of a query.
 
     Attributes:
-        key: The field to match; empty for any field.
+        key: The field to match, in lower case; empty for any field.
         pattern: The pattern, in lower case.
     """
 
@@ -28,13 +30,14 @@ class Term(NamedTuple):
 
 def terms_of(text: str) -> tuple[Term, ...]:
     """Parse a query such as `state:failed url:*legacy* "two words"`."""
-    return tuple(Term(key, value.lower()) for key, value in pairs_of(text))
+    return tuple(Term(key.lower(), value.lower()) for key, value in pairs_of(text))
 
 
 def pairs_of(text: str) -> list[tuple[str, str]]:
-    """Return the key and the value of each term, with capital letters as they were typed."""
+    """Return the key and the value of each term, with capital letters as they were typed, except in KEYS."""
     return [
-        (found[1] or "", found[2] if found[2] is not None else found[3]) for found in _WORD.finditer(text[:SEARCH_MAX])
+        (key.lower() if key.lower() in KEYS else key, quoted or plain)
+        for key, quoted, plain in _WORD.findall(text[:SEARCH_MAX])
     ]
 
 

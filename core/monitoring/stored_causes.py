@@ -35,6 +35,8 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
 _ID: Final = "failed"
+_GROUPING: Final = 2
+"""The version of `Cause.key`. A count that was grouped otherwise is made anew."""
 _MAX_BYTES: Final = 8 << 20
 _HEAD: Final = 20
 """The size of the first page of failed jobs. It is small because usually nothing is new."""
@@ -47,8 +49,9 @@ def read_counted(store: KvStore) -> Counted:
     if not entries:
         return Counted()
     match decode(entries[0].data, max_bytes=_MAX_BYTES):
-        case [list() as slices, int(unread), *_] if len(slices) <= 2 * SLICES_MAX and unread >= 0:
-            return Counted(tuple(map(_slice_in, slices)), unread)
+        case [list() as slices, int(unread), *more] if len(slices) <= 2 * SLICES_MAX and unread >= 0:
+            counted = Counted(tuple(map(_slice_in, slices)), unread)
+            return counted if more[:1] == [_GROUPING] else Counted()
         case _:
             raise CodecError("not a count of failures")
 
@@ -85,7 +88,7 @@ def keep_counted(store: KvStore, counted: Counted) -> None:
         ]
         for one in counted.slices
     ]
-    data = encode([slices, counted.unread], max_bytes=_MAX_BYTES, what="the count of failures", flat=True)
+    data = encode([slices, counted.unread, _GROUPING], max_bytes=_MAX_BYTES, what="the count of failures", flat=True)
     store.apply_changes([Change([Put(CAUSES, _ID, data) if slices else Drop(CAUSES, _ID)])])
 
 

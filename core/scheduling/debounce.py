@@ -247,9 +247,30 @@ def record_of(store: KvStore, job_id: str, row: Callable[[str], JobRecord | None
     head = None if own is None else _head(own)
     if own is None or head is None or head.job_id != job_id:
         return row(job_id)
+    return _record(own, head, kept)
+
+
+def records_from(
+    store: KvStore, first_ms: int, passed: int, limit: int
+) -> tuple[list[JobRecord], tuple[int, int] | None]:
+    """Return a page of debounced jobs by due time, and `first_ms` and `passed` for the next one, if there may be one.
+
+    It begins at the due time `first_ms`, and leaves out the first `passed` jobs from there.
+    """
+    (read,) = store.read_entries([InList(DEBOUNCE, limit=passed + limit, first=first_ms)]).entries
+    heads = [(own, head) for own in read[passed:] if (head := _head(own)) is not None]
+    ids = [head.job_id for _, head in heads]
+    kept = {one.id: one for one in store.read_entries([ByIds(DEBOUNCED, ids)]).entries[0]} if ids else {}
+    records = [_record(own, head, [kept[head.job_id]]) for own, head in heads if head.job_id in kept]
+    if len(read) < passed + limit:
+        return records, None
+    return records, (read[-1].position, sum(own.position == read[-1].position for own in read))
+
+
+def _record(own: KvEntry, head: Head, kept: Sequence[KvEntry]) -> JobRecord:
     at_ms = own.position
     record = JobRecord(
-        job_id,
+        head.job_id,
         head.name,
         head.queue,
         JobState.DELAYED,

@@ -22,19 +22,22 @@ document.cookie = `callboard_zone=${encodeURIComponent(zone)}; path=/; SameSite=
 
 // Live updates: refetch the page while it is visible, and patch only the differences.
 
-const FIELD = "input:not([type=checkbox]), select, textarea";
+const FIELD = "input:not([type=checkbox], [type=hidden]), textarea";
 const LATE_MS = 10000, LOST_MS = 60000;
 
-function morph(old, now) {
-  if (old.isEqualNode(now) || (old.nodeName === "FORM" && old.contains(document.activeElement) && document.activeElement.matches(FIELD))) return;
-  if (old.nodeName !== now.nodeName || old.id !== now.id) return old.replaceWith(now);
-  if (old.nodeType !== 1) return void (old.data = now.data);
-  for (const { name } of [...old.attributes]) if (!now.hasAttribute(name) && !["open", "aria-selected"].includes(name)) old.removeAttribute(name);
-  for (const { name, value } of now.attributes) if (name !== "open" && old.getAttribute(name) !== value) old.setAttribute(name, value);
-  const before = [...old.childNodes], after = [...now.childNodes];
-  after.forEach((node, at) => (before[at] ? morph(before[at], node) : old.append(node)));
-  before.slice(after.length).forEach((node) => node.remove());
-}
+const isChanged = (field) => (field.matches("[type=radio]") ? field.checked !== field.defaultChecked : field.value !== field.defaultValue);
+const fieldsOf = (form) => all(FIELD, form);
+
+// A form that the user is filling in stays as it is, with the version that it showed. Such forms are matched by id.
+const isTouched = (node) => node.localName === "form" && fieldsOf(node).some((field) => field === document.activeElement || isChanged(field));
+const dropsInput = (page) => all("main form").some((form) => fieldsOf(form).some(isChanged) && !page.getElementById(form.getAttribute("id")));
+
+const MORPH = {
+  callbacks: {
+    beforeNodeMorphed: (old, now) => !old.isEqualNode(now) && !isTouched(old),
+    beforeAttributeUpdated: (name) => !["open", "aria-selected"].includes(name),
+  },
+};
 
 const purpose = (one) => one.getAttribute("href") ?? one.ariaLabel ?? one.textContent;
 
@@ -42,7 +45,7 @@ const purpose = (one) => one.getAttribute("href") ?? one.ariaLabel ?? one.textCo
 function show(page) {
   const at = $("main :is(a, button, [type=checkbox]):focus"), was = at && purpose(at), chosen = at?.closest("tr[aria-selected]");
   release();
-  for (const part of ["main", "nav", "#zone"]) morph($(part), $(part, page));
+  for (const part of ["main", "nav", "#zone"]) Idiomorph.morph($(part), $(part, page), MORPH);
   if (at && (!at.isConnected || purpose(at) !== was)) {
     const same = all(`main ${at.localName}`).find((one) => purpose(one) === was);
     chosen?.removeAttribute("aria-selected");
@@ -52,7 +55,7 @@ function show(page) {
   measure();
 }
 
-const title = document.title;
+const title = document.title, isErrorPage = Boolean($("#refusal"));
 let mark = "", held = false, asked = 0, fresh = Date.now(), trouble = "";
 
 const isBusy = () => held || $("dialog[open], [aria-busy], .menus [open], main :active, [data-can]:checked") || !getSelection().isCollapsed;
@@ -60,6 +63,7 @@ const write = (node, text) => node.textContent === text || (node.textContent = t
 
 // Show whether the page is live, or since when it has been stale.
 function tell() {
+  if (isErrorPage) return;
   const day = new Date(fresh).toDateString() === new Date().toDateString() ? {} : { weekday: "short", day: "numeric", month: "short" };
   const since = new Date(fresh).toLocaleString("en-GB", { ...day, hour: "2-digit", minute: "2-digit", second: "2-digit" });
   const state = trouble ? `Not live since ${since}` : isBusy() ? `Held since ${since}` : "Live";
@@ -76,8 +80,10 @@ async function news() {
   if (answer.type === "opaqueredirect") return location.reload(), ""; // the user signs in and returns to this URL
   if (answer.status !== 304) {
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+    if (isErrorPage && answer.ok) return location.reload(), ""; // that page has styles of its own
     if (!answer.ok || !$(".live", page)) return ($(".brand", page) && $("h1", page)?.textContent) || `The dashboard's address answers with something else (HTTP ${answer.status}).`;
     if (isBusy()) return "";
+    if (dropsInput(page)) return "What you are filling in has been answered or removed meanwhile. Clear it, or reload the page.";
     show(page);
     mark = answer.headers.get("ETag") || "";
   }
@@ -98,7 +104,7 @@ async function refresh() {
 if (live) {
   setInterval(refresh, live.dataset.every * 1000);
   document.addEventListener("visibilitychange", refresh);
-  if (!$("#zone").textContent.endsWith(`: ${zone}`)) refresh();
+  if (!isErrorPage && !$("#zone").textContent.endsWith(`: ${zone}`)) refresh();
 }
 
 // A workflow wider than the screen opens where the work is.
@@ -107,10 +113,11 @@ const flow = $(".flow"), here = flow && ($(".failed", flow) || $(".running", flo
 if (here) flow.scrollLeft = here.getBoundingClientRect().left - flow.getBoundingClientRect().left - flow.clientWidth / 2;
 
 // Confirmations: the server asks on a page of its own, whose form has exactly what the answer applies to. For a button
-// with `data-confirm`, that form is shown in a dialog. So is a refusal.
+// with `data-confirm`, that form is shown in a dialog. So is a refusal, also of any form that has the user's input.
 
 async function ask(button) {
   const body = new URLSearchParams(new FormData(button.form, button));
+  for (const box of all("[data-can]:checked")) if (box.form === button.form && !can(box, button)) body.delete(box.name, box.value);
   const answer = await fetch(button.form.getAttribute("action"), { method: "POST", body });
   if (answer.redirected) return location.assign(answer.url); // there was nothing to ask
   const text = await answer.text(), page = new DOMParser().parseFromString(text, "text/html"), form = $("form.question", page);
@@ -126,7 +133,7 @@ async function ask(button) {
     if (typed) (typed.oninput = () => (yes.disabled = typed.value.replace(/\D/g, "") !== typed.dataset.number))();
     box.append(form);
   } else {
-    box.append(make("p", words));
+    box.append(make("p", words), ...all("#refusal .next-step", page));
     box.appendChild(make("div", "", { className: "row" })).append(close);
   }
   box.showModal();
@@ -134,7 +141,7 @@ async function ask(button) {
 
 document.addEventListener("submit", async (event) => {
   const button = event.submitter;
-  if (!button?.matches("[data-confirm]")) return;
+  if (!button?.matches("[data-confirm], main form[method=post][id] button")) return;
   event.preventDefault();
   if (button.ariaBusy) return;
   button.ariaBusy = "true";
@@ -160,7 +167,8 @@ document.addEventListener("change", ({ target }) => {
   all(target.matches("[data-all]") ? "[data-can]" : "[data-all]").forEach((box) => (box.checked = target.checked && (target.matches("[data-all]") || !$("[data-can]:not(:checked)"))));
   countSelected();
 });
-document.addEventListener("submit", ({ target, submitter }) => target.matches("#selection") && all("[data-can]:checked").forEach((box) => (box.checked = can(box, submitter))));
+// Enter would press the bar's first button, even a hidden one.
+document.addEventListener("keydown", (event) => event.key === "Enter" && event.target.matches("[data-can]") && event.preventDefault());
 addEventListener("pageshow", countSelected);
 
 // Copy link. Scripts have no clipboard access over plain HTTP, so the URL is then shown for manual copying.

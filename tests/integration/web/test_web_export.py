@@ -67,7 +67,7 @@ def test_json_has_what_the_job_has(board):
 @pytest.mark.ci
 def test_partly_scanned_page_does_not_shorten_the_export(board, monkeypatch):
     monkeypatch.setattr("callboard.web.search.SCAN_S", -1.0)
-    monkeypatch.setattr("callboard.web.search._SLICE", 50)
+    monkeypatch.setattr("callboard.web.search.SLICE", 50)
     assert "there are more" in board.page("jobs", q="state:delayed to:u*")
     assert len(rows(board, "json", q="state:delayed to:u*")) == 120
 
@@ -139,6 +139,7 @@ def test_export_skips_jobs_deleted_meanwhile(board, monkeypatch):
     store, parts = board.client.store, []
     records = type(store).records
     monkeypatch.setattr(type(store), "records", lambda self, ids: parts.append(len(ids)) or records(self, ids[1:]))
+    monkeypatch.setattr(type(store), "job", lambda *_: None)
     assert len(rows(board, "json", q="state:delayed")) == 108
     assert parts == [10] * 12
     assert len(store.jobs(JobState.DELAYED, None, 200)) == 120

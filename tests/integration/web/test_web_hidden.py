@@ -90,7 +90,7 @@ def test_arguments_appear_nowhere_without_permission(place, monkeypatch):
         assert CANARY.upper() not in text.upper(), path
     assert "<b>invite</b>(hidden)" in eve.get("/jobs?q=state:completed").text
     assert "ValueError" in eve.get("/failures").text
-    assert "invites.py, invite" in eve.get(f"/job?id={place.ids['failed']}").text
+    assert re.search(r"invites\.py:\d+, invite", eve.get(f"/job?id={place.ids['failed']}").text)
     assert "match" in eve.get("/jobs?q=tag:spring").text
 
 

@@ -328,7 +328,7 @@ def test_search_shows_what_it_scanned_and_continues(board, monkeypatch):
     assert "11 jobs match." in some
     assert "All 120 delayed jobs were searched." in some
     monkeypatch.setattr("callboard.web.search.SCAN_S", -1.0)
-    monkeypatch.setattr("callboard.web.search._SLICE", 50)
+    monkeypatch.setattr("callboard.web.search.SLICE", 50)
     board.site._reads.renew()
     assert "jobs were searched; there are more" in board.page("jobs", q="state:delayed to:u11*")
 

@@ -34,7 +34,6 @@ def mail(number: int) -> None:
 def url(monkeypatch):
     monkeypatch.setattr(search, "SCAN_MAX", 100)
     monkeypatch.setattr("callboard.web.jobs.SCAN_MAX", 100)
-    monkeypatch.setattr(search, "BESIDE_INDEX", 10)
     yield from without_nodes(monkeypatch)
 
 
@@ -81,7 +80,7 @@ def test_a_tag_is_found_at_once_behind_any_number_of_jobs(board):
         page = board.page("jobs", q=text)
         assert ids_on(page) == [wanted], text
         assert "All jobs with the tag customer:4711 were looked up" in page
-    assert "No job in the index matches." in board.page("jobs", q="tag:customer:9")
+    assert "No match so far." in board.page("jobs", q="tag:customer:9")
     assert ids_on(follow(board, board.page("job", id=wanted), r'href="([^"]*)">Customer:4711<')) == [wanted]
     board.client.store.push([NewJob("old", "any", "mail", encode_body("any", {}, {"t": ["customer:4711"]}))])
     board.site._reads.renew()
@@ -167,7 +166,7 @@ def test_a_job_is_edited_and_runs_as_a_new_one(board, caplog):
     caplog.set_level("INFO", "callboard.orders")
     queue, old = board.client.queue, ended(board, priority=5, queue="other")
     form = follow(board, board.page("job", id=old), r'href="([^"]*)">Edit and run again<')
-    assert re.findall(r'<textarea name="argument\.(\w+)"', form) == ["customer", "note"]
+    assert re.findall(r'<textarea name="argument\.(\w+)"', form) == ["customer", "note", "card"]
     fields = {"job": old, "drawn": "1", "argument.customer": "2", "argument.note": "c\r\nd", "argument.api_token": "x"}
     ways = {board.give("run-edited", **fields).headers["location"] for _ in range(2)}
     (new,) = queue.jobs(state="waiting")

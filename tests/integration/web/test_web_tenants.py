@@ -110,5 +110,5 @@ def test_marks_name_their_changes_and_keep_their_distance(board, monkeypatch):
     ]
     monkeypatch.setattr(axis, "read_changes", lambda *_: Changes(now_ms, tuple(changes)))
     marks = re.findall(r'class="mark (\w+)"><title>[^<]*</title><text x="([\d.]+)%"[^>]*>([^<]*)', board.page("nodes"))
-    assert {label for _, _, label in marks} - {"forgot"} == {"deploy 7", "forgot q"}
+    assert {label for _, _, label in marks} - {"q"} == {"deploy 7", "forgot q"}
     assert all(right - left > 7 for left, right in pairwise(sorted(float(x) for _, x, _ in marks)))

@@ -183,7 +183,7 @@ def test_user_text_is_escaped_and_hidden_by_role(board, jobs):
     flow_id = board.client.queue.push(shop(jobs))
     Node(board.client.store).run(fails={"captions"}, returns=EVIL)
     page = board.page("workflow", id=flow_id)
-    assert page.count("<script") == 1
+    assert page.count("<script") == page.count('<script src="/static/')
     assert "said &lt;script&gt;" in page
     assert "returned &#34;&lt;script&gt;" in board.page("workflow", id=flow_id, step="photos")
     hiding = Board(board.client.url, "read", seeing=Role.OPERATE)

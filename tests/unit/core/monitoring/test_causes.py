@@ -40,7 +40,9 @@ def failed(job_id, at_ms, message="x 1", traceback="", *, seq=1):
 
 def test_the_cause_is_the_innermost_place_of_the_app_s_own_code():
     error = ErrorRecord("ConnectionRefusedError", "[Errno 111] Connection refused", TRACEBACK)
-    assert cause_of("shop.send", error) == Cause("shop.send", "ConnectionRefusedError", "mail.py, send", in_code=True)
+    assert cause_of("shop.send", error) == Cause(
+        "shop.send", "ConnectionRefusedError", "mail.py:74, send", in_code=True
+    )
     assert [line.strip() for part in fold_frames(TRACEBACK) if part.is_own for line in part.text.splitlines()] == [
         'File "/srv/shop/mail.py", line 74, in send',
         "smtp(to)",
@@ -62,7 +64,7 @@ def test_windows_paths_of_libraries_are_not_the_app_s_own(own, other):
     traceback = f'  File "{own}", line 74, in send\n  File "{other}", line 255, in connect\n'
     assert [part.is_own for part in fold_frames(traceback)] == [True, False]
     assert cause_of("shop.send", ErrorRecord("OSError", "", traceback)) == Cause(
-        "shop.send", "OSError", "mail.py, send", in_code=True
+        "shop.send", "OSError", "mail.py:74, send", in_code=True
     )
 
 
