@@ -21,6 +21,8 @@ DESIRED: Final = "desired"
 DRAINING: Final = "draining"
 """A node drains while an entry of this kind has its name. Stores write it in `set_draining`, and check for it."""
 EVERY_NODE: Final = "*"
+HELD_NAMES: Final = "/held"
+"""The id and list of a DESIRED entry that every heartbeat reads too; see `core/leader/stored_holds.py`."""
 
 Rows = list[list[Any]]
 """One entry's overrides, each as number, queue, slots, and any fields that a newer version appended."""
@@ -59,10 +61,12 @@ class SlotOverrides(NamedTuple):
     Attributes:
         desired: The overrides, newest last.
         unreadable: The entries that were skipped, and why; empty if none.
+        holds: The data of the entry HELD_NAMES, if it is among them.
     """
 
     desired: tuple[Desired, ...]
     unreadable: str
+    holds: bytes
 
 
 def desired_puts(overrides: Sequence[Desired]) -> list[Put]:
@@ -82,7 +86,9 @@ def overrides_of(entries: Iterable[tuple[str, bytes]], queues: Collection[str] |
     """Decode overrides from (id, data) pairs, optionally only those for `queues`."""
     found: list[tuple[int, Desired]] = []
     unreadable: list[str] = []
-    for node, data in entries:
+    by_id = dict(entries)
+    holds = by_id.pop(HELD_NAMES, b"")
+    for node, data in by_id.items():
         try:
             found += [
                 (number, Desired(queue, node, slots))
@@ -91,7 +97,7 @@ def overrides_of(entries: Iterable[tuple[str, bytes]], queues: Collection[str] |
             ]
         except CodecError as error:
             unreadable.append(f"the slot overrides on node {node!r} can't be read: {error.message}")
-    return SlotOverrides(tuple(override for _, override in sorted(found)), "; ".join(sorted(unreadable)))
+    return SlotOverrides(tuple(override for _, override in sorted(found)), "; ".join(sorted(unreadable)), holds)
 
 
 class Slots(KvStore, Protocol):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from callboard.backends.store import refusals
 from callboard.core.execution.prefetch import ByteBudget
 from callboard.core.execution.run_entries import put_progress
-from callboard.core.execution.slots import DESIRED, EVERY_NODE, overrides_of
+from callboard.core.execution.slots import DESIRED, EVERY_NODE, HELD_NAMES, overrides_of
 from callboard.core.kv.kinds import PROGRESS, STATE
 from callboard.core.kv.rules import writes_of
 from callboard.core.kv.values import ABSENT, ByIds, KvEntry
@@ -86,8 +86,8 @@ class NodeOperations(MemoryBase):
                 write_entries(table, writes_of([status.as_change()], row.heartbeat_ms))
             node = row.info.node
             queues = {share.queue for pool in row.pools.values() for share in pool.queues}
-            entries = table.entries.find(ByIds(DESIRED, (EVERY_NODE, node)), row.heartbeat_ms)
-            desired, unreadable = overrides_of([(entry.id, entry.data) for entry in entries], queues)
+            entries = table.entries.find(ByIds(DESIRED, (EVERY_NODE, HELD_NAMES, node)), row.heartbeat_ms)
+            desired, unreadable, holds = overrides_of([(entry.id, entry.data) for entry in entries], queues)
             cancels = [
                 CancelRequest(job.job.id, job.token)
                 for job in row.held.values()
@@ -95,7 +95,7 @@ class NodeOperations(MemoryBase):
             ]
             waiting = sum(1 for _ in row.rows(JobState.ASSIGNED))
             running = len(row.held) - waiting
-            return BeatReply(desired, table.drains(node), tuple(cancels), waiting, running, unreadable)
+            return BeatReply(desired, table.drains(node), tuple(cancels), waiting, running, unreadable, holds)
 
     def report(self, session: SessionId, pools: Sequence[PoolReport]) -> None:
         """Replace the pool reports between heartbeats."""

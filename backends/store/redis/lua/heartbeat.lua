@@ -5,7 +5,7 @@ local node, pools, counter = unpack(CALL('HMGET', key, 'node', 'pools', 'counter
 if not node then return refuse('session', A[Arg.session]) end
 
 local desired, cancels = {}, {}
-local names = A[Arg.is_heartbeat] and {'*', node} or {}
+local names = A[Arg.is_heartbeat] and {'*', '/held', node} or {}
 for i, packed in ipairs(fields(P .. 'notes:desired', names)) do  -- undecoded: core/execution/slots.py reads them
   local row = read_entry(packed)
   if row then desired[#desired + 1] = {names[i], row[Entry.data]} end

@@ -41,7 +41,7 @@ INSERT INTO callboard_queues (queue) VALUES (?) ON CONFLICT DO NOTHING
 -- Raw entries, decoded by core/execution/slots.py.
 -- name: desired_of
 SELECT id, data FROM callboard_notes
-WHERE kind = 'desired' AND id IN ('*', (SELECT node FROM callboard_sessions WHERE session = ?))
+WHERE kind = 'desired' AND id IN ('*', '/held', (SELECT node FROM callboard_sessions WHERE session = ?))
 
 -- name: draining
 SELECT 1 FROM callboard_notes WHERE kind = 'draining' AND id = (SELECT node FROM callboard_sessions WHERE session = ?)

@@ -24,7 +24,7 @@ beaten AS (
 clock AS MATERIALIZED (SELECT {part now_ms ?8} AS now_ms FROM beaten WHERE ?4::text <> ''),
 {part status_writes ?4 ?5 ?6 ?7}
 SELECT d.id, d.data, EXISTS (SELECT 1 FROM callboard_notes WHERE kind = 'draining' AND id = b.node), h.waiting, h.running
-FROM beaten b {beside callboard_notes d kind = 'desired' AND d.id IN ('*', b.node)}, (
+FROM beaten b {beside callboard_notes d kind = 'desired' AND d.id IN ('*', '/held', b.node)}, (
     SELECT coalesce(sum(till - first) FILTER (WHERE taken_ms IS NULL), 0)::bigint AS waiting,
         coalesce(sum(till - first) FILTER (WHERE taken_ms IS NOT NULL), 0)::bigint AS running
     FROM held) AS h
