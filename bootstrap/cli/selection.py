@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.job_filter import JobFilter
     from callboard.core.ports import JobStore
 
-_OPTIONS: Final = {
+CONDITION_OPTIONS: Final = {
     "state": ("--state", "STATE", "waiting, delayed, ready, assigned, running, completed, cancelled or failed."),
     "queue": ("--queue", "QUEUE", "Only jobs of this queue."),
     "name": ("--name", "NAME", "Only jobs of this name."),
@@ -42,14 +42,14 @@ _SHOWN_MAX: Final = 20
 
 def filter_options(function: F) -> F:
     """Add an option for each condition of a job filter."""
-    for key, (flag, metavar, text) in reversed(_OPTIONS.items()):
+    for key, (flag, metavar, text) in reversed(CONDITION_OPTIONS.items()):
         function = click.option(flag, key, metavar=metavar, help=text, multiple=key == "ids")(function)
     return function
 
 
 def bulk_options(function: F) -> F:
     """Add --dry-run, --yes, and --all with its conditions."""
-    function = click.option("--all", "every", is_flag=True, help="All jobs that meet the conditions below.")(
+    function = click.option("--all", "every", is_flag=True, help="All jobs that meet the conditions.")(
         filter_options(function)
     )
     function = yes_option(function)
@@ -58,7 +58,7 @@ def bulk_options(function: F) -> F:
 
 def pop_conditions(flags: dict[str, Any]) -> dict[str, Any]:
     """Remove the conditions from a command's arguments, and return those that were given."""
-    return {key: value for key in _OPTIONS if (value := flags.pop(key)) not in (None, ())}
+    return {key: value for key in CONDITION_OPTIONS if (value := flags.pop(key)) not in (None, ())}
 
 
 def filter_for_reading(conditions: Mapping[str, Any], store: JobStore) -> JobFilter:
@@ -76,7 +76,7 @@ def filter_for_reading(conditions: Mapping[str, Any], store: JobStore) -> JobFil
 def as_typed(conditions: Mapping[str, Any]) -> str:
     """Return the options for these conditions, each followed by a space."""
     return "".join(
-        f"{_OPTIONS[key][0]} {shlex.quote(one)} "
+        f"{CONDITION_OPTIONS[key][0]} {shlex.quote(one)} "
         for key, value in conditions.items()
         for one in (value if key == "ids" else [value])
     )
@@ -87,7 +87,7 @@ def check_selection(conditions: Mapping[str, Any], *, every: bool, has_id: bool)
     if every == has_id:
         raise click.UsageError("give a job's id, or --all with conditions such as --name")
     if conditions and not every:
-        raise click.UsageError(f"{_OPTIONS[next(iter(conditions))][0]} goes with --all")
+        raise click.UsageError(f"{CONDITION_OPTIONS[next(iter(conditions))][0]} goes with --all")
 
 
 def run_on_all(

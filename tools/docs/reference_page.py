@@ -8,6 +8,7 @@ import click
 
 from callboard.cli.main import cli
 from callboard.cli.options import EXIT_CODES
+from callboard.cli.selection import CONDITION_OPTIONS
 from callboard.config.sources import SETTINGS
 from callboard.core.definitions.options import OPTIONS, Kind
 from callboard.core.events import EVENTS
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
 WIDTH: Final = 100
 COMMON: Final = {"store", "cluster", "as_json", "env_file"}
 """Options that nearly every command has: the page explains them once."""
+_CONDITIONS: Final = [(f"{flag} {metavar}", text) for flag, metavar, text in CONDITION_OPTIONS.values()]
+"""The options that select jobs, likewise."""
 
 
 def commands_page() -> str:
@@ -32,7 +35,8 @@ def commands_page() -> str:
     commands = "\n".join(
         f"{'#' * (ctx.command_path.count(' ') + 1)} {ctx.command_path}\n\n{_block(ctx)}" for ctx in _contexts(root)
     )
-    return _COMMANDS.format(commands=commands)
+    conditions = "\n".join(f"| `{option}` | {text.replace('*', chr(92) + '*')} |" for option, text in _CONDITIONS)
+    return _COMMANDS.format(commands=commands, conditions=conditions)
 
 
 def settings_page() -> str:
@@ -97,9 +101,12 @@ def _block(ctx: click.Context) -> str:
     if command.name == "node":  # most of them are on the page of settings
         options = [option for option in options if option.name not in SETTINGS]
         title = "Options, besides the flags of all settings but web_* and api_*"
-    if options:
+    records = [record for option in options if (record := option.get_help_record(ctx)) is not None]
+    if set(_CONDITIONS) <= set(records):
+        records = [*(one for one in records if one not in _CONDITIONS), ("CONDITIONS", "See the top of this page.")]
+    if records:
         with formatter.section(title):
-            formatter.write_dl([record for option in options if (record := option.get_help_record(ctx)) is not None])
+            formatter.write_dl(records)
     if isinstance(command, click.Group):
         command.format_commands(ctx, formatter)
     if more := (command.epilog or "").removeprefix(EXIT_CODES).strip():
@@ -121,6 +128,12 @@ Commands find the store and the cluster by the [settings](settings.md). Almost a
 | `--env-file FILE` | read [variables from a file](settings.md) |
 | `--json` | print JSON, for scripts |
 | `-h`, `--help` | show the help |
+
+Commands that list or change several jobs select them by the same conditions:
+
+| condition | |
+|---|---|
+{conditions}
 
 | exit code | |
 |---|---|
