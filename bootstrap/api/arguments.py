@@ -8,7 +8,8 @@ import msgspec
 
 from callboard.api.json_input import Weights
 from callboard.api.models import validate_model, validate_value
-from callboard.core.definitions.conversion import Rule, Source
+from callboard.core.definitions.annotations import Source
+from callboard.core.definitions.conversion import Rule
 from callboard.core.definitions.json_values import is_model
 from callboard.core.definitions.typed_values import misfit_of
 

@@ -9,7 +9,7 @@ import types
 import typing
 from collections import abc
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.definitions.custom_types import converters, plain_number
 from callboard.core.errors import InvalidArgument, Unserialisable
@@ -260,3 +260,17 @@ def returned_by(function: Any) -> Any:
         return found if is_non_plain(found) else None
     except Exception:  # noqa: BLE001 - such as a name imported only for type checkers
         return None
+
+
+class Source(NamedTuple):
+    """The form in which a value was given.
+
+    Attributes:
+        is_text: As in a command, text may also stand for a number, or be JSON.
+        is_json: Text stands for bytes in base64.
+        validate: Makes a pydantic model from JSON, in place of the model's own method.
+    """
+
+    is_text: bool = False
+    is_json: bool = False
+    validate: abc.Callable[[Any, bytes], Any] | None = None

@@ -15,9 +15,18 @@ from dataclasses import is_dataclass
 from enum import Enum
 from functools import cached_property, partial
 from itertools import chain, repeat
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-from callboard.core.definitions.annotations import LISTS, MAPS, Misfit, TextForList, is_non_plain, label, members
+from callboard.core.definitions.annotations import (
+    LISTS,
+    MAPS,
+    Misfit,
+    Source,
+    TextForList,
+    is_non_plain,
+    label,
+    members,
+)
 from callboard.core.definitions.custom_types import converters
 from callboard.core.definitions.record_fields import Fields, fields_in
 
@@ -34,22 +43,6 @@ _FEW: Final = 16
 """Up to this many values, a loop is faster than a look at their classes."""
 _EXACT_MAX: Final = 1 << 53
 """From here on, a float stands for several integers."""
-
-
-class Source(NamedTuple):
-    """The form in which a value was given.
-
-    Attributes:
-        is_text: As in a command, text may also stand for a number, or be JSON.
-        is_json: Text stands for bytes in base64.
-        validate: Makes a pydantic model from JSON, in place of the model's own method.
-    """
-
-    is_text: bool = False
-    is_json: bool = False
-    validate: abc.Callable[[Any, bytes], Any] | None = None
-
-
 CODE: Final = Source()
 TEXT: Final = Source(is_text=True)
 

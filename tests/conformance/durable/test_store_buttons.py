@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 from numberskit import read
+from shownkit import shown_on
 from storekit import info
-from test_store_durable_shown import days  # noqa: F401 - a fixture
 from webkit import answer_to, hidden_fields
 
 import callboard
@@ -26,7 +26,7 @@ from callboard.web.commands import COMMANDS
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from test_store_durable_shown import Shown
+    from shownkit import Shown
 
 
 BROKEN = {"billing"}
@@ -599,7 +599,8 @@ SAYS_SO = r"Nothing was \w+|skipped|no job to|[Nn]o job has|no cron entry|Purge:
 
 
 @pytest.fixture
-def shop(days: Shown, monkeypatch):  # noqa: F811
+def shop(rig, monkeypatch):
+    days = shown_on(rig, monkeypatch)
     monkeypatch.setattr("callboard.web.bulk.SOON_S", 60)
     return Shop(days)
 

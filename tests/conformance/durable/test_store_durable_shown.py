@@ -6,16 +6,15 @@ import asyncio
 import html
 import re
 import shlex
-import uuid
 from functools import partial
-from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
 import pytest
-from durable_rig import DAY_S, Days
+from durable_rig import DAY_S
 from kit import eventually
 from numberskit import read
-from webkit import EVIL, Board
+from shownkit import Shown, shown_on
+from webkit import EVIL
 
 import callboard
 from callboard.core.durable.events import event_id
@@ -28,16 +27,11 @@ from callboard.core.monitoring.health import QueueStats
 from callboard.core.monitoring.history import timeline
 from callboard.core.records import JobState
 from callboard.monitoring.healthcheck import HealthChecker
-from callboard.monitoring.why import reason_of
 from callboard.reads import progress
-from callboard.reads.histories import read_history
 from callboard.reads.sleepers import count_sleepers
 from callboard.runtime.metrics import of_cluster
 from callboard.web.access import Role
 from callboard.web.job_rows import job_rows
-
-if TYPE_CHECKING:
-    from storekit import Rig
 
 pytestmark = pytest.mark.store_agnostic
 
@@ -75,38 +69,9 @@ def text(length: int):
     return bytes(length).decode()
 
 
-class Shown(Days):
-    """With a board for one who may give orders. The nodes are made up, so none is asked."""
-
-    def __init__(self, rig: Rig) -> None:
-        super().__init__(rig)
-        rig.node("leader", boot_id="boot-1", capacity=0)
-        self.board = self.board_for("operate")
-
-    def board_for(self, role: str, **how) -> Board:
-        board = Board(f"memory://{uuid.uuid4().hex}", role, **how)
-        board.client._target.queue = self.queue
-        return board
-
-    def why(self, job_id: str):
-        return reason_of(self.board.client, self.rig.record(job_id))
-
-    def page(self, path: str, **query) -> str:
-        self.board.site._reads.renew()
-        return self.board.page(path, **query)
-
-    def history(self, job_id: str):
-        return read_history(self.rig.store, self.rig.record(job_id))
-
-
 @pytest.fixture
-def days(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> Shown:
-    monkeypatch.setattr(callboard.Client, "_fresh_statuses", lambda *_: {})
-    monkeypatch.setattr(callboard.Client, "_ask_each", lambda *_: {})
-    monkeypatch.setattr(callboard.Client, "_is_leaderless", lambda *_: False)
-    monkeypatch.setattr(callboard.Client, "_live", lambda self: (tuple(self.store.sessions()), None))
-    monkeypatch.setattr(callboard.Client, "events", lambda *_, **__: iter(()))
-    return Shown(rig)
+def days(rig, monkeypatch) -> Shown:
+    return shown_on(rig, monkeypatch)
 
 
 @callboard.job(name="shown.repeats")
