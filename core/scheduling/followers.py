@@ -14,7 +14,6 @@ An item of the change feed with the first entry's id tells the leader.
 
 from __future__ import annotations
 
-import os
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
@@ -32,7 +31,7 @@ from callboard.core.storage.ids import flow_of
 from callboard.core.storage.job_states import in_parts
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
@@ -84,7 +83,9 @@ class Settled(NamedTuple):
     stuck: dict[str, CodecError | QueueFull]
 
 
-def store_duplicates(store: Joining, jobs: Sequence[NewJob], stored_ids: Sequence[str], connection: object) -> None:
+def store_duplicates(
+    store: Joining, jobs: Sequence[NewJob], stored_ids: Sequence[str], connection: object, new_id: Callable[[], str]
+) -> None:
     """Store, in the caller's transaction, the jobs of a push whose keys are held by jobs that have yet to start.
 
     A key that is held for a period allows no second job, whenever the first one starts.
@@ -102,7 +103,7 @@ def store_duplicates(store: Joining, jobs: Sequence[NewJob], stored_ids: Sequenc
         # A key that is held until the start was still held at the push, even if its job has started since.
         if (first := seen.get(watched[holder_id])) is not None and (_waits(first) or not awaits_end):
             taken_ms = (first.taken_ms or _NOT_TAKEN) if _waits(first) else _NOT_TAKEN
-            puts = _puts(holder_id, Follower(first.id, taken_ms, len(own), awaits_end), own)
+            puts = _puts(PREFIX + new_id(), holder_id, Follower(first.id, taken_ms, len(own), awaits_end), own)
             store.claim_within(puts, connection, topic="", feed_id=puts[0].id)
 
 
@@ -115,8 +116,7 @@ def _waits(job: JobRecord) -> bool:
     return job.state in LIVE and job.state is not JobState.RUNNING and not is_asleep(job)
 
 
-def _puts(holder_id: str, follower: Follower, jobs: Sequence[NewJob]) -> list[Put]:
-    entry_id = PREFIX + os.urandom(12).hex()
+def _puts(entry_id: str, holder_id: str, follower: Follower, jobs: Sequence[NewJob]) -> list[Put]:
     return [
         Put(FOLLOWER, entry_id, encode(list(follower)), holder_id, from_now=True),
         *(

@@ -26,7 +26,7 @@ def duplicate_of(store, holder):
         changes.append(Change(puts, feed_items=[(feed_id, JobState.WAITING, None)], owner=holder.id))
 
     joining = SimpleNamespace(startable_within=lambda ids, _: store.records(ids), claim_within=claim_within)
-    store_duplicates(joining, [replace(holder, id="duplicate")], [holder.id], None)
+    store_duplicates(joining, [replace(holder, id="duplicate")], [holder.id], None, lambda: "1")
     return lambda: store.apply_changes(changes)
 
 

@@ -13,6 +13,7 @@ from callboard.backends.durable.step_history import StepHistory, jobs_come_from
 from callboard.backends.store.sql.kv import KvPart
 from callboard.core.codec import decode
 from callboard.core.durable.history import load_history
+from callboard.core.durable.history_format import CHECKED
 from callboard.core.kv.kinds import STEP, WAKES
 from callboard.core.kv.values import InList
 from callboard.core.records import JobState, Outcome, OutcomeKind
@@ -86,7 +87,7 @@ def test_a_later_step_is_fenced_and_expects_its_page(days, monkeypatch, jobs):
         days.finish(Outcome(job.held, OutcomeKind.SNOOZED))
         with pytest.raises(callboard.StaleToken):
             write(late, "after the run")
-    assert list(load_history(days.rig.store, job.id)) == ["first", "second", "third"]
+    assert list(load_history(days.rig.store, job.id)) == [CHECKED, "first", "second", "third"]
 
 
 @pytest.mark.ci

@@ -175,6 +175,7 @@ def test_push_handles_names_taken_after_the_callers_check(caller, level, monkeyp
 
     def then_others_push(*asked):
         seen = prepare(*asked)
+        monkeypatch.undo()  # a second check has reserved the names, and others would wait for the commit
         caller.store.push([caller.job("m", key="m"), caller.job("holder", key="k"), caller.job("plain")])
         return seen
 
@@ -189,7 +190,6 @@ def test_push_handles_names_taken_after_the_callers_check(caller, level, monkeyp
         return
     assert caller.push(*jobs) == ("m", "holder", "plain", "mine")
     caller.commit()
-    monkeypatch.undo()
     assert caller.store.counts([f"{caller.tag}-q"])[0].ready == 4
     assert caller.store.push([caller.job("n", key="p")]).new == 1, "no job that is in the store has this key"
 

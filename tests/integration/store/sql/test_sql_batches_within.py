@@ -87,6 +87,7 @@ def test_a_batch_that_the_callers_snapshot_can_not_see_is_not_doubled(both, monk
         return seen
 
     monkeypatch.setattr(store, "_prepare_outside", overtaken)
+    monkeypatch.setattr(store, "_reserve", lambda *_: False)  # a push of 1.5.0 does not wait for reservations
     with pytest.raises(StoreUnavailable, match="push again"):
         store.push(NewJobs([replace(PACK.job, id="other"), PACK]), connection=caller)
     monkeypatch.undo()

@@ -72,8 +72,21 @@ ROUNDS = {
     "notifications.send_for_ended",
     "notifications.send_for_committed",
 }
+RESERVATIONS = {
+    f"producer.{name}"
+    for name in (
+        "reserve",
+        "reservations",
+        "free_reservations",
+        "lock_reservations",
+        "lock_newer_reservations",
+        "snapshot_isolation",
+    )
+}
 LACKS = {
     "sqlite": {
+        *RESERVATIONS,
+        "producer.own_ids",
         "leader.digest",
         "kv.renew_term",
         "notifications.wake",
@@ -100,6 +113,7 @@ LACKS = {
         *ROUNDS,
     },
     "postgresql": {
+        *RESERVATIONS,
         "store.set_anchor",
         "store.claim",
         "leader.draw_numbers",
@@ -110,6 +124,7 @@ LACKS = {
         "store.session",
     },
     "mariadb": {
+        "producer.own_ids",
         "store.set_anchor",
         "store.claim",
         "leader.draw_numbers",
