@@ -72,7 +72,7 @@ def _labels(one: Changed) -> list[str]:
     _, did, about, rest = words_of(one).parts
     verb, whole = did.partition(" ")[0], f"{did}{about}{rest}"
     short = f"{verb} {about}" if about and verb not in _VAGUE_VERBS else whole
-    return [truncated(label, LABEL_MAX) for label in (short, about) if label]
+    return [truncated(short, LABEL_MAX), *([truncated(about, LABEL_MAX // 2)] if about else [])]
 
 
 def _place(taken: list[tuple[float, float]], at: float, width: float) -> str:

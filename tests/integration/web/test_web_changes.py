@@ -188,6 +188,6 @@ def test_each_axis_has_the_marks_and_names_stay_text(board, now):
     for path in ("", "queue", "nodes", "changes"):
         page = board.page(path)
         assert re.search(r'changes\?at=[^"]*" class="mark (deploy|cause)">.*?>deploy 2.14.0<', page), path
-        assert ">limited<" in page, path
+        assert re.search(r">&lt;script[^<]*…</text>", page), path
         assert "<script>alert" not in page
     assert "Changes that can&#39;t be read are left out: 1." in page

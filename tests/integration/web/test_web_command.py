@@ -86,6 +86,7 @@ def test_signing_in(place, users):
             code, cookie, text = sign_in(url, name, password)
             assert (code, cookie) == (403, "")
             assert "Wrong name or password" in text
+            assert f'name="name" value="{name}"' in text
         _, ada, _ = sign_in(url, "ada", "ada's password")
         _, eve, _ = sign_in(url, "eve", "eve's password")
         assert "ada <i>operator</i>" in ask(url, Cookie=ada)[2]
