@@ -90,6 +90,8 @@ def carried(options: JobOptions) -> dict[str, Any]:
     found = {option.body: _plain(value) for option in CARRIED if (value := getattr(options, option.field)) is not None}
     if options.retry_delays_s:
         found["P"] = list(options.retry_delays_s)
+    if options.holds:
+        found["H"] = True
     return {**found, "L": dict(merge_costs(options.costs))} if options.costs else found
 
 
@@ -322,7 +324,7 @@ def with_tags(body: bytes, tags: Sequence[str]) -> bytes:
 
 def with_options(body: bytes, options: JobOptions) -> bytes:
     """Return a valid body with these options in place of those that it carries. Raises PayloadTooLarge."""
-    kept = {key: value for key, value in unpackb(body).items() if key not in _OPTIONS and key not in {"L", "P"}}
+    kept = {key: value for key, value in unpackb(body).items() if key not in _OPTIONS and key not in {"L", "P", "H"}}
     return encode({**kept, **carried(options)}, what="a job with its options", flat=True)
 
 
@@ -376,7 +378,7 @@ def read_body(body: bytes) -> Body:
 
 
 def _read_more(found: dict[str, Any], arguments: dict[str, Any]) -> Body:
-    options: dict[str, Any] = {}
+    options: dict[str, Any] = {"holds": True} if found.get("H") is True else {}
     for key, given in found.items():
         try:
             if given is not None and (option := _OPTIONS.get(key)) is not None:

@@ -182,14 +182,18 @@ def _announce_refused(store: JobStore, command: Message) -> None:
 def _cancel(store: JobStore, job_id: str) -> CancelResult:
     from callboard.core.durable.refusals import release  # noqa: PLC0415 - producers don't need it
     from callboard.core.durable.sagas import check_now  # noqa: PLC0415 - producers don't need it
+    from callboard.core.limits import held_keys  # noqa: PLC0415 - producers don't need it
 
     try:
         result = store.cancel(job_id)
     except NotFound:
         result = None
+    was_holding = result is CancelResult.TOO_LATE and held_keys.cancel(store, job_id)
     if result is not None and release(store, job_id):
         return CancelResult.CANCELLED
     check_now(store, [job_id])
+    if was_holding:
+        return CancelResult.CANCELLED
     return debounce.cancel(store, job_id) if result is None else result
 
 
@@ -245,10 +249,13 @@ def _run_bulk(store: JobStore, message: Message, on_progress: ProgressCallback |
             return _purge(store, message, on_progress, sleep)
         case ForgetFailed(job_ids, queue, until_ms):
             from callboard.core.durable.refusals import refuse_now  # noqa: PLC0415 - producers don't need it
+            from callboard.core.limits.held_keys import announce_forgotten  # noqa: PLC0415 - as above
 
             refuse_now(store, job_ids)
             wrappers = _failed_wrappers(store, queue, until_ms) if job_ids is None else 0
-            return Done(max(0, store.forget_failed(job_ids, queue, until_ms=until_ms, told=on_progress) - wrappers))
+            forgotten = store.forget_failed(job_ids, queue, until_ms=until_ms, told=on_progress)
+            announce_forgotten(store, job_ids)
+            return Done(max(0, forgotten - wrappers))
         case PruneFinished(until_ms):
             return Done(store.prune_finished(until_ms=until_ms, told=on_progress))
         case RetryJobs(job_ids, tokens):

@@ -92,10 +92,8 @@ class HolderSweep:
         ids = [job_id for job_id in dict.fromkeys(self._keys.unchecked[-IDS_MAX:]) if job_id not in admission.inside]
         states = states_of(self._store, ids)
         del self._keys.unchecked[-IDS_MAX:]
-        kept = {
-            job_id + KEPT
-            for job_id in self._kept_turns.keeping(job_id.removesuffix(KEPT) for job_id in ids if job_id.endswith(KEPT))
-        }
+        keepers = [job_id.removesuffix(KEPT) for job_id in ids if job_id.endswith(KEPT)]
+        kept = {job_id + KEPT for job_id in self._kept_turns.keeping(admission, keepers)}
         ended = [job_id for job_id in ids if states.get(job_id) not in LIVE and job_id not in kept]
         self._keys.load_tickets_of(admission, ended)
         return [step for job_id in ended if (step := admission.changes.pass_turn(job_id))]

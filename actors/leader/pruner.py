@@ -23,7 +23,9 @@ from callboard.core.leader import batch_size
 from callboard.core.leader.check_budget import SweepBudget
 from callboard.core.leader.stored_retention import ASK_RULES, check_pruned, settings_in
 from callboard.core.leader.unused_queues import drop_unused
+from callboard.core.limits.held_keys import all_holders
 from callboard.core.messages import PruneDue
+from callboard.core.monitoring.held_keys import ASK_HELD_KEYS
 from callboard.core.monitoring.refused_jobs import ASK_REFUSED
 from callboard.core.monitoring.store_health import ASK_LAG, health_with, lag_change
 from callboard.core.results import large_results
@@ -161,6 +163,7 @@ class _Pass(NamedTuple):
     cursor: Sequence[KvEntry]
     first_tags: Sequence[KvEntry]
     refused: Sequence[KvEntry]
+    held_keys: Sequence[KvEntry]
 
 
 class Pruner:
@@ -192,11 +195,13 @@ class Pruner:
 
     def prune(self, epoch: Epoch) -> float:
         """Run each task once, and return the seconds until the next is due. Raises like `LeaderStore.prune`."""
-        found = self._parts.store.read_entries([ASK_RULES, ASK_LAG, ASK_CURSOR, tags.ASK_FIRST, ASK_REFUSED])
-        rules, lag, cursor, first_tags, refused = found.entries
-        self._spare(refused, found.now_ms)
+        found = self._parts.store.read_entries(
+            [ASK_RULES, ASK_LAG, ASK_CURSOR, tags.ASK_FIRST, ASK_REFUSED, ASK_HELD_KEYS]
+        )
+        rules, lag, cursor, first_tags, refused, held_keys = found.entries
+        self._spare([*refused, *held_keys], found.now_ms)
         self._scan.settings = settings_in(rules)
-        now = _Pass(epoch, found.now_ms, self._scan.settings.shortest_s, lag, cursor, first_tags, refused)
+        now = _Pass(epoch, found.now_ms, self._scan.settings.shortest_s, lag, cursor, first_tags, refused, held_keys)
         return min(self._parts.config.prune_s, now.retention_s / 2, run_tasks(self, ("Pruner", PruneDue), now))
 
     def watch_store(self, now: _Pass) -> float:
@@ -210,7 +215,8 @@ class Pruner:
         self._watch_at_s = now_s + CHECK_S
         if not now.lag and now.time_ms - (since_ms := self._behind[1]) >= CHECK_S * 1000:
             store.apply_changes([lag_change(since_ms)], now.epoch)
-        for one in health_with(store, now.lag, now.time_ms, self._scan.settings.unreadable, now.refused).warnings():
+        health = health_with(store, now.lag, now.time_ms, self._scan.settings.unreadable, now.refused, now.held_keys)
+        for one in health.warnings():
             if now_s - self._warned_s.get(one.kind, -math.inf) >= _WARN_AGAIN_S:
                 self._warned_s[one.kind] = now_s
                 self._parts.emit(DISPATCHER, "dispatcher.store_warning", kind=one.kind, warning=one.text)
@@ -258,13 +264,13 @@ class Pruner:
         """Remove ended jobs from the list of approvals."""
         return self._approval_pacer.run(partial(self._approvals_page, now.epoch))
 
-    def _spare(self, refused: Sequence[KvEntry], now_ms: int) -> None:
-        """Keep refused jobs from being pruned. If they fill more than this page, they are read once a minute."""
+    def _spare(self, undecided: Sequence[KvEntry], now_ms: int) -> None:
+        """Keep refused jobs and those that hold keys from being pruned. More than a page are read once a minute."""
         lane = self._scan.failed
-        if len(refused) < ASK_REFUSED.limit:
-            lane.spared = Spared({entry.id for entry in refused}, now_ms)
+        if len(undecided) < ASK_REFUSED.limit:
+            lane.spared = Spared({entry.id for entry in undecided}, now_ms)
         elif lane.spared is None or abs(now_ms - lane.spared.read_ms) >= CHECK_S * 1000:
-            lane.spared = Spared(refused_among(self._parts.store, None), now_ms)
+            lane.spared = Spared(refused_among(self._parts.store, None) | all_holders(self._parts.store), now_ms)
 
     def _approvals_page(self, epoch: Epoch) -> tuple[bool, bool]:
         self._approvals_position, removed = approvals.sweep(self._parts.store, epoch, self._approvals_position)

@@ -20,6 +20,7 @@ from callboard.core.durable.steps import step_name
 from callboard.core.errors import InvalidArgument, QueueError, Unavailable
 from callboard.core.kv.values import InList
 from callboard.core.lifecycle import FINISHED, LIVE
+from callboard.core.limits.held_keys import held_key_of
 from callboard.core.limits.stored_admission import HOLDS, read_holders
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.monitoring.job_filter import JobFilter
@@ -317,7 +318,10 @@ class Bulk:
     def _cancel(self, job: JobRecord, report: BulkReport, *, dry_run: bool) -> str:
         if self.spares_compensations and job.state in LIVE and is_compensation(job.id, job.name):
             return "compensations (cancel them by id)"
-        is_open = job.state in LIVE or (job.state is JobState.FAILED and refused_among(self.store, [job.id]))
+        is_failed = job.state is JobState.FAILED
+        is_open = job.state in LIVE or (
+            is_failed and (held_key_of(self.store, job) or refused_among(self.store, [job.id]))
+        )
         if not is_open or (not dry_run and self.cancel(job.id) is CancelResult.TOO_LATE):
             return _OTHER_STATE["cancel"]
         report.done[job.id] = job.id

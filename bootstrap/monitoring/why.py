@@ -18,11 +18,13 @@ from callboard.core.leader.stored_outliers import read_outliers
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.aging import aged_heads
+from callboard.core.limits.held_keys import held_key_of
 from callboard.core.limits.key_capacity import BATCH
 from callboard.core.limits.stored_admission import first_waiters, job_with_turn, read_holders
 from callboard.core.limits.wait_reason import WaitingJob, describe_turn
 from callboard.core.monitoring.competing_backlogs import competing_backlogs
 from callboard.core.monitoring.family import ChildView, describe_progress
+from callboard.core.monitoring.held_keys import describe_release
 from callboard.core.monitoring.job_waits import waiting_since_ms
 from callboard.core.monitoring.runnable import read_sample
 from callboard.core.monitoring.waits import key_waits, read_keys
@@ -94,6 +96,7 @@ def reason_of(
         reason = _with_backlogs(store, row, context, reason)
     if not (context.remedy and context.remedy.is_refused):
         reason = _with_refused(store, row, context, _with_ending(store, row, reason))
+    reason = _behind_hold(store, row, context, reason)
     if messages := read_inbox(store, row).summary:
         reason = reason._replace(sentence=f"{reason.sentence}; {messages}")
     if row.state in LIVE and row.state is not JobState.WAITING and (holder := _turn_before(store, row)):  # a follower
@@ -135,6 +138,16 @@ def _with_refused(store: JobStore, row: JobRecord, context: WaitContext, reason:
     if not awaited or (refused := refused_below(store, awaited)) is None:
         return reason
     return reason._replace(sentence=f"{reason.sentence}. Job {refused} was refused, and needs a retry or a cancel")
+
+
+def _behind_hold(store: JobStore, row: JobRecord, context: WaitContext, reason: Reason) -> Reason:
+    """Say so if the job waits for a serial key that a failed job holds."""
+    holder = store.job(context.waiting.turn) if context.waiting is not None and context.waiting.turn else None
+    if holder is None or holder.id == row.id or not (key := held_key_of(store, holder)):
+        return reason
+    remedy = describe_release(holder.id) if context.hints else "retry or cancel that job"
+    sentence = f"it waits for serial key {key}, which the failed job {holder.id} holds: {remedy}"
+    return reason._replace(code="serial", sentence=sentence)
 
 
 def _with_ending(store: JobStore, row: JobRecord, reason: Reason) -> Reason:

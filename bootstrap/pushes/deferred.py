@@ -12,6 +12,7 @@ from callboard.core.commands.reschedule import due_ms_of, reschedule_one
 from callboard.core.durable.refusals import refused_among
 from callboard.core.errors import Conflict, InvalidArgument, NotFound
 from callboard.core.lifecycle import LIVE
+from callboard.core.limits.held_keys import held_key_of
 from callboard.core.messages import CancelJob, RescheduleJob
 from callboard.core.records import CancelResult, JobState
 from callboard.core.scheduling.debounce import find_job
@@ -160,7 +161,7 @@ def cancel(transaction: Transaction, store: JobStore, job_id: str, order: Callab
     if not _is_uncommitted(transaction, store, job_id):
         if (job := find_job(store, job_id)) is None or job.state is JobState.FORGOTTEN:
             raise unknown(job_id)
-        if job.state not in LIVE and not refused_among(store, [job_id]):
+        if job.state not in LIVE and not (held_key_of(store, job) or refused_among(store, [job_id])):
             return CancelResult.TOO_LATE
 
     def write() -> None:

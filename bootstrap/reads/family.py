@@ -13,6 +13,7 @@ from callboard.core.durable.refusals import refused_among
 from callboard.core.durable.sagas import undone_by
 from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError
+from callboard.core.limits.held_keys import held_key_of
 from callboard.core.monitoring.family import ChildView, Remedy, repeats_failure
 from callboard.core.monitoring.refused_jobs import ASK_REFUSED
 from callboard.core.records import JobState
@@ -141,7 +142,10 @@ def remedy_of(store: JobStore, job: JobRecord) -> Remedy:
         return Remedy(job, job.id if undone else "", undone.get(job.id, ""), successor=successor)
     below = _failed_below(store, job)
     remedy = remedies(store, [job])[job.id]._replace(
-        cause=_cause_among(below), successor=successor, is_refused=bool(refused_among(store, [job.id]))
+        cause=_cause_among(below),
+        successor=successor,
+        is_refused=bool(refused_among(store, [job.id])),
+        held_key=held_key_of(store, job),
     )
     if below and not remedy.compensated and (undone := undone_by(store, [one.id for one in below])):
         return remedy._replace(compensated=min(undone), undo=undone[min(undone)])

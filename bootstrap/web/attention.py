@@ -153,7 +153,7 @@ def _warnings(context: PageContext) -> Iterator[Problem]:
     status, nodes = context.now.status, context.to.page("nodes")
     for warning in status.warnings:
         if warning.kind != "refused":
-            what = "The store needs attention"
+            what = "Jobs wait behind a failed one" if warning.kind == "held_key" else "The store needs attention"
             yield Problem(what, warning.text, "", tone=warning.status, headline=what)
     for pool in status.unready[:_ALIKE_MAX]:
         text = pool.describe(details=context.person.sees)

@@ -19,7 +19,7 @@ from callboard.core.lifecycle import FINISHED
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.registry import registry
 from callboard.core.storage.ids import is_member
-from callboard.core.storage.key_spec import as_stored, limit_option
+from callboard.core.storage.key_spec import Serial, as_stored, limit_option
 from callboard.core.text.printable import json_text, truncated
 from callboard.reads.workflows import is_flow
 from callboard.web.access import Role
@@ -201,6 +201,8 @@ def _options(context: PageContext, job: JobRecord, body: Body) -> dict[str, Any]
     }
     if "limit" in carried or body.options.get("costs") != made.costs:
         carried["limit"] = limit_option(body.options.get("limit"), body.options.get("costs")) or None
+    if body.options.get("holds") and ("serial" in carried or not made.holds):
+        carried["serial"] = Serial(body.options["serial"], "hold")
     # A record has a unique key without its rule, so that comes from the definition, like what a record lacks.
     stored = {option.name: getattr(job, option.field, None) for option in STORED if option.name != "unique"}
     return {**stored, **{name: as_stored(value) for name, value in carried.items()}, "delay": 0, "headers": headers}

@@ -256,10 +256,15 @@ def describe_state(context: PageContext, record: JobRecord) -> str:
     if record.state in FINISHED and record.finished_ms is not None:
         ago = f"{context.now.age(record.finished_ms)} ago"
         error = read_error(record.error).kind
-        if family.remedy_for(context, record).is_refused:
+        if (remedy := family.remedy_for(context, record)).is_refused:
             return (
                 f"It was refused {ago}, and nothing is undone yet. Fix or roll back the code and retry it, or "
                 "cancel it to undo it."
+            )
+        if remedy.held_key:
+            return (
+                f"It failed permanently {ago}, and holds the later jobs of serial key {remedy.held_key}. Retry it, or "
+                "cancel it to let those go on."
             )
         return {JobState.COMPLETED: f"It completed {ago}.", JobState.CANCELLED: f"It was cancelled {ago}."}.get(
             record.state, f"It failed permanently {ago}{f' with {error}' if error else ''}."
@@ -292,7 +297,7 @@ def _actions(context: PageContext, record: JobRecord) -> list[Ask]:
     names: tuple[str, ...] = (
         ("forget",) if record.state is JobState.FAILED else () if record.state in FINISHED else ("cancel",)
     )
-    if family.remedy_for(context, record).is_refused:
+    if (remedy := family.remedy_for(context, record)).is_refused or remedy.held_key:
         names = ("cancel", *names)
     fields = {"job": record.id, "shown": job_version(record)}
     retry = family.retry_buttons(context, record) if record.state is JobState.FAILED else []

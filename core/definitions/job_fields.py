@@ -40,6 +40,7 @@ def fields_of(options: JobOptions, queue: str, key_owner: str, *, has_failed_hoo
                 options.serial or "",
                 "",
                 merge_costs(options.costs) if options.costs else (),
+                holds=bool(options.holds),
             )
         ),
         False,

@@ -19,6 +19,7 @@ from callboard.core.kv.kinds import (
     CELERY_RESULT,
     EVENT,
     FOLLOWER,
+    HELD_KEY,
     PLAN,
     REPLACING,
     WAKES,
@@ -143,7 +144,11 @@ class Traces:
             store.apply_changes([Change(large_results.drop_parts(large_results.name_of(job_id)))])
 
     def _release_keys(self, job_ids: Sequence[str]) -> None:
-        asks = [ByIds(HOLDS, job_ids), ByIds(TURN, [*job_ids, *(job_id + KEPT for job_id in job_ids)])]
+        asks = [
+            ByIds(HOLDS, job_ids),
+            ByIds(TURN, [*job_ids, *(job_id + KEPT for job_id in job_ids)]),
+            ByIds(HELD_KEY, job_ids),
+        ]
         found = zip(asks, self._store.read_entries(asks).entries, strict=True)
         if drops := [Drop(ask.kind, entry.id) for ask, entries in found for entry in entries]:
             self._store.apply_changes([Change([*drops, move_guard(ADMISSION_GUARD)], feed_items=RELOAD)])

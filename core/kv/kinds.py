@@ -55,6 +55,8 @@ UNDO: Final = "undo"
 """See `core/durable/sagas.py`."""
 REFUSED: Final = "refused"
 """See `core/durable/refusals.py`."""
+HELD_KEY: Final = "held_key"
+"""See `core/limits/held_keys.py`."""
 REPLACING: Final = "replacing"
 """See `core/scheduling/replacements.py`."""
 FOLLOWER: Final = "follower"
@@ -118,6 +120,7 @@ KINDS: Final = {
     SAGA: Kind(Owner.JOB, End.AFTER_USE),
     UNDO: Kind(Owner.JOB, End.AFTER_USE),
     REFUSED: Kind(Owner.JOB, End.AFTER_USE),
+    HELD_KEY: Kind(Owner.JOB, End.AFTER_USE),
     REPLACING: Kind(Owner.JOB, End.AFTER_USE),
     FOLLOWER: Kind(Owner.JOB, End.AFTER_USE),
     "holds": Kind(Owner.JOB, End.AFTER_USE),

@@ -30,7 +30,7 @@ KEYS_MAX: Final = 1_000
 UNREAD_MIN: Final = 20
 """Keys from before a takeover that a round reads beside keys with changes."""
 KEPT: Final = " ended"
-"""After a job's id, the id of the placeholder that keeps its turn while it is undone. No job's id has a space."""
+"""After a job's id, the id of the placeholder that keeps its turn after its end. No job's id has a space."""
 
 
 @dataclass(slots=True)
@@ -56,6 +56,8 @@ class SerialKeys:
         self._later: list[str] = []  # and those that wait for the change feed
         self._unread: dict[str, None] = {}  # and those from before this state was loaded, whose jobs mostly sleep
         self._batches: dict[str, _Batch] = {}
+        self.unchecked_holders: set[str] = set()
+        """Jobs whose placeholders may have to give way: to their retries, or to the next jobs."""
         self.spare: Mapping[str, int] = {}
         """By queue, how many followers one pool can hold without keeping a slot idle."""
         self.load((), tickets)
@@ -92,7 +94,7 @@ class SerialKeys:
     @property
     def has_more(self) -> bool:
         """True if keys are left for the next round."""
-        return bool(self._open or self._unread)
+        return bool(self._open or self._unread or self.unchecked_holders)
 
     @property
     def open(self) -> Iterable[str]:
@@ -160,6 +162,8 @@ class SerialKeys:
     ) -> list[tuple[LimitedRow, Ticket]]:
         """Return those of a wait list's first jobs that leave it now, with their tickets. The first has the turn."""
         batch: list[tuple[LimitedRow, Ticket]] = []
+        if rows and (first := self.first_of(key) or "").endswith(KEPT):  # its job's retry may have joined the list
+            self.unchecked_holders.add(first.removesuffix(KEPT))
         earlier = iter(list(self._tickets.get(key, ())))
         for row in rows:
             if row.id in admitted or (row.id in self._keys and row.position >= NO_TICKET):

@@ -14,7 +14,7 @@ from zlib import crc32
 
 from callboard.core.codec import decode_or_none, encode
 from callboard.core.kv.compare_and_set import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
-from callboard.core.kv.kinds import STEP
+from callboard.core.kv.kinds import HELD_KEY, STEP
 from callboard.core.kv.store import KvStore, entries_by_id, scan
 from callboard.core.kv.values import (
     ABSENT,
@@ -30,6 +30,7 @@ from callboard.core.kv.values import (
     Scan,
 )
 from callboard.core.lifecycle import LIVE, Event
+from callboard.core.limits.held_keys import put_hold
 from callboard.core.limits.key_capacity import RateWindow
 from callboard.core.limits.serial import KEPT
 from callboard.core.records import (
@@ -212,6 +213,8 @@ def admission_changes(
     gone = [step for step in steps if step.list_name == GONE]
     drops = [*(Drop(HOLDS, step.row.id) for step in gone), *(Drop(TURN, step.row.id) for step in gone if step.ticket)]
     kept = [put_ticket(step.placeholder) for step in gone if step.placeholder]
+    drops += [Drop(HELD_KEY, step.row.id.removesuffix(KEPT)) for step in gone if step.row.id.endswith(KEPT)]
+    kept += [put_hold(step.row.id, step.held_key) for step in gone if step.held_key]
     changes = (
         Change([*drops, *kept], guard),
         *(_change(step, guard) for step in steps if step.list_name != GONE),

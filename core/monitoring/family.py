@@ -49,6 +49,7 @@ class Remedy(NamedTuple):
         cause: The child or step whose own failure has made this job fail.
         successor: The job that has replaced it.
         is_refused: Nothing is undone until it is cancelled.
+        held_key: The serial key whose later jobs wait for it.
     """
 
     retry: JobRecord
@@ -57,6 +58,7 @@ class Remedy(NamedTuple):
     cause: str = ""
     successor: str = ""
     is_refused: bool = False
+    held_key: str = ""
 
 
 def repeats_failure(job: JobRecord) -> bool:

@@ -97,7 +97,7 @@ class Alert:
     Attributes:
         kind: "stalled", "failed", "backlog", "processing", "waiting" for a long wait, or "unknown" for jobs that no
             live node defines or can decrypt. For its store: "unavailable" if it does not answer, "snapshot",
-            "pruning", "connections", "memory", "refused" or "durability".
+            "pruning", "connections", "memory", "refused", "held_key" or "durability".
         count: The number of jobs, the seconds of the stall or the longest wait, or the store's measured value.
         threshold: The exceeded threshold.
         status: "warning" or "critical".
@@ -114,6 +114,7 @@ class Alert:
         "connections",
         "memory",
         "refused",
+        "held_key",
         "durability",
         "waiting",
         "stalled",

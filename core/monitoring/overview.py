@@ -59,6 +59,7 @@ class Situation(NamedTuple):
     unready: int = 0
     stalled: Sequence[str] = ()
     stuck: Total = Total()
+    held_keys: int = 0
 
 
 def summary(now: Situation) -> str:
@@ -70,6 +71,7 @@ def summary(now: Situation) -> str:
             (not is_led, "No node leads" if now.nodes else "No node runs"),
             (now.stalled, f"{_queues_are(now.stalled)} stalled"),
             (now.refused, "A refused job needs a decision" if now.refused == 1 else "Refused jobs need a decision"),
+            (now.held_keys, f"{now.held_keys:,} serial {'key is' if now.held_keys == 1 else 'keys are'} held"),
             (now.failed, f"{now.failed:,} {'job has' if now.failed == 1 else 'jobs have'} failed"),
             (now.waiting and not is_led, jobs_wait(now.waiting)),
             (now.failing and is_led, "Most recent runs failed"),

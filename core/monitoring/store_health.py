@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 from callboard.core.errors import QueueError
 from callboard.core.kv.values import ByIds, Change, Drop, Put
 from callboard.core.leader.stored_retention import ASK_RULES, LEADER_LIST, RETENTION, settings_in
+from callboard.core.monitoring.held_keys import ASK_HELD_KEYS, HeldKeys, count_held_keys
 from callboard.core.monitoring.refused_jobs import ASK_REFUSED, RefusedJobs, count_refused
 from callboard.core.ports.upkeep import ServerLoad
 from callboard.core.text.printable import printable, span
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
 
-WarningKind = Literal["snapshot", "pruning", "connections", "memory", "refused", "durability"]
+WarningKind = Literal["snapshot", "pruning", "connections", "memory", "refused", "held_key", "durability"]
 SNAPSHOT_MAX_S: Final = 300
 LAG_MAX_S: Final = 300
 SHARE_MAX: Final = 0.85
@@ -30,11 +31,11 @@ ASK_LAG: Final = ByIds(RETENTION, (_LAG,))
 
 @dataclass(frozen=True, slots=True)
 class StoreWarning:
-    """A condition that will slow the store down or stop it, or refused jobs that wait for an operator.
+    """A condition that will slow the store down or stop it, or failed jobs that wait for an operator.
 
     Attributes:
-        kind: "snapshot" (deleted rows can't be cleaned up), "pruning", "connections", "memory", "refused" or
-            "durability" (the server would lose jobs).
+        kind: "snapshot" (deleted rows can't be cleaned up), "pruning", "connections", "memory", "refused",
+            "held_key" (a failed job holds its serial key) or "durability" (the server would lose jobs).
         value: The measured seconds, rows, connections, bytes or jobs; 1 for "durability".
         threshold: The value from which it is reported.
         text: The cause and the remedy.
@@ -55,6 +56,7 @@ class StoreHealth(NamedTuple):
     lag_s: float = 0.0
     unreadable_rules: int = 0
     refused: RefusedJobs = RefusedJobs()
+    held_keys: HeldKeys = HeldKeys()
 
     def warnings(self) -> Iterator[StoreWarning]:
         """Yield at most one warning of each kind."""
@@ -63,8 +65,7 @@ class StoreHealth(NamedTuple):
             yield StoreWarning("durability", 1, 1, f"the store takes no pushes: {load.loss}", "critical")
         elif load.exposure:
             yield StoreWarning("durability", 1, 1, load.exposure)
-        if self.refused.jobs.number:
-            yield StoreWarning("refused", self.refused.jobs.number, 1, self.refused.describe())
+        yield from self._undecided()
         if load.snapshot_holder and load.snapshot_s >= SNAPSHOT_MAX_S:
             yield StoreWarning(
                 "snapshot",
@@ -122,24 +123,40 @@ class StoreHealth(NamedTuple):
                 ),
             )
 
+    def _undecided(self) -> Iterator[StoreWarning]:
+        """Yield the warnings of failed jobs that wait for an operator."""
+        if self.refused.jobs.number:
+            yield StoreWarning("refused", self.refused.jobs.number, 1, self.refused.describe())
+        if self.held_keys.keys.number:
+            yield StoreWarning("held_key", self.held_keys.keys.number, 1, self.held_keys.describe())
+
 
 def read_health(store: JobStore) -> StoreHealth:
     """Read the store's health, at a cost that does not depend on its size. Raises StoreUnavailable."""
-    found = store.read_entries([ASK_RULES, ASK_LAG, ASK_REFUSED])
-    rules, lag, refused = found.entries
-    return health_with(store, lag, found.now_ms, settings_in(rules).unreadable, refused)
+    found = store.read_entries([ASK_RULES, ASK_LAG, ASK_REFUSED, ASK_HELD_KEYS])
+    rules, lag, refused, held_keys = found.entries
+    return health_with(store, lag, found.now_ms, settings_in(rules).unreadable, refused, held_keys)
 
 
 def health_with(
-    store: JobStore, lag: Sequence[KvEntry], now_ms: int, unreadable_rules: int, refused: Sequence[KvEntry]
+    store: JobStore,
+    lag: Sequence[KvEntry],
+    now_ms: int,
+    unreadable_rules: int,
+    refused: Sequence[KvEntry],
+    held_keys: Sequence[KvEntry],
 ) -> StoreHealth:
-    """Return the store's health, given the answers to ASK_LAG and ASK_REFUSED."""
+    """Return the store's health, given the answers to ASK_LAG, ASK_REFUSED and ASK_HELD_KEYS."""
     try:
         load = store.server_load()
     except QueueError as error:
         load = ServerLoad(unchecked=f"the server's statistics can't be read: {error.message}")
     return StoreHealth(
-        load, max(0, now_ms - lag[0].position) / 1000 if lag else 0.0, unreadable_rules, count_refused(store, refused)
+        load,
+        max(0, now_ms - lag[0].position) / 1000 if lag else 0.0,
+        unreadable_rules,
+        count_refused(store, refused),
+        count_held_keys(store, held_keys),
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -183,7 +184,10 @@ def _ended(job: JobRecord, context: WaitContext) -> Reason:
         JobState.CANCELLED: f"it was cancelled {when}{_because(job)}",
     }
     how = text.get(job.state, "an operator purged or forgot it")
-    start = "it waits for your decision: " if remedy.is_refused else "it does not wait: "
+    if remedy.held_key:
+        how += f", and holds the later jobs of serial key {remedy.held_key}"
+        advice += f"; `callboard cancel {shlex.quote(job.id)}` lets those go on"
+    start = "it waits for your decision: " if remedy.is_refused or remedy.held_key else "it does not wait: "
     return Reason(job.state.name.lower(), f"{start}{how}{advice}" if context.hints else how)
 
 

@@ -162,5 +162,6 @@ def _own_options(job: NewJob, in_body: dict[str, Any], names: Sequence[str]) -> 
     return replace(
         own,
         costs=in_body.get("costs") if "limit" in found else None,
+        holds=in_body.get("holds") if "serial" in found else None,
         retry_delays_s=in_body.get("retry_delays_s") if "backoff" in found else None,
     ), emptied

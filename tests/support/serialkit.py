@@ -19,10 +19,17 @@ def serial(
     keys: tuple[str, ...] = (),
     tenant: str | None = None,
     may_wait: bool = True,
+    holds: bool = False,
     **options: Any,
 ) -> list[NewJob]:
     spec = KeySpec(
-        options.get("queue", "q"), keys, tenant and Tenant(tenant), options.get("priority", 0), may_wait, key
+        options.get("queue", "q"),
+        keys,
+        tenant and Tenant(tenant),
+        options.get("priority", 0),
+        may_wait,
+        key,
+        holds=holds,
     )
     return [job(job_id, gate=pack_key_spec(spec), **options) for job_id in job_ids]
 
