@@ -41,7 +41,7 @@ def print_family(store: JobStore, job: JobRecord) -> None:
         for message in inbox.messages:
             echo_verbatim(printable(f"{'':10}{json_text(preview(message, 200, masks().patterns))}"))
     children, more = read_children(store, job.id, SHOWN_MAX)
-    for child in children:
+    for child in map(masks().child, children):
         how = ": ".join(filter(None, (child.state, describe_progress(child, with_message=True))))
         echo(printable(f"{'child':<10}{child.name}  {how}  {child.job_id or child.id}"))
     if more:
@@ -64,7 +64,7 @@ def to_dict(store: JobStore, job: JobRecord) -> dict[str, Any]:
     inbox = read_inbox(store, job, 100)
     return {
         "parent": parent_id(store, job.id),
-        "children": [asdict(one) for one in read_children(store, job.id)[0]],
+        "children": [asdict(masks().child(one)) for one in read_children(store, job.id)[0]],
         "inbox": asdict(inbox) | {"messages": list(map(masks().value, inbox.messages))},
         "awaits": waits,
         "compensations": remedy_of(store, job).undo or None,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from callboard.core.celery_broker.messages import summary
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from callboard.core.definitions.job_spec import JobSpec
+    from callboard.core.monitoring.family import ChildView
     from callboard.core.monitoring.step_views import StepView
     from callboard.core.records import JobRecord, NewJob
 
@@ -73,15 +75,20 @@ class Masks(NamedTuple):
     names_of: Callable[[str], Sequence[str]] = local_names
 
     def masked(self, record: JobRecord) -> JobRecord:
-        """Return the job with MASK in place of the secrets in its arguments, headers, result and errors."""
+        """Return the job with MASK in place of the secrets in its arguments, headers, progress, result and errors."""
         if not self.patterns:
             return record
         return record._replace(
             body=self._body(record),
+            progress=record.progress and record.progress._replace(message=self.text(record.progress.message)),
             result=record.result and self._result(record.result),
             error=self._error(record.error),
             history=tuple(run._replace(error=self._error(run.error)) for run in record.history),
         )
+
+    def child(self, child: ChildView) -> ChildView:
+        """Return a job's child with its progress message masked."""
+        return replace(child, progress=child.progress and (child.progress[0], self.text(child.progress[1])))
 
     def value(self, value: Any, name: str = "") -> Any:
         """Return plain data for display, such as an event's or a state. It is masked in place, and by its own name."""

@@ -87,7 +87,7 @@ def child_rows(context: PageContext, job_id: str) -> tuple[list[ChildRow], int]:
 def _row(context: PageContext, child: ChildView) -> ChildRow:
     is_workflow_live = child.state == "waiting" and child.job_id is None
     state = "in progress" if is_workflow_live else child.state
-    words = (state, describe_progress(child, with_message=context.person.sees))
+    words = (state, describe_progress(context.masks.child(child), with_message=context.person.sees))
     return ChildRow(
         child.name or child.id,
         context.to.job(child.job_id) if child.job_id else context.to.flow(child.id),

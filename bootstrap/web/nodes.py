@@ -170,6 +170,6 @@ def _gone(context: PageContext, name: str, lost: Mapping[str, str]) -> NodeListR
 def _run(context: PageContext, job: RunningView, record: JobRecord) -> Run:
     now_ms, seconds = context.now.now_ms, job.seconds or 0.0
     ends = ends_ms(round(now_ms - seconds * 1_000), now_ms, job.fraction)
-    text = job.message if context.person.sees else ""
+    text = context.masks.text(job.message) if context.person.sees else ""
     forecast = text if ends is None else f"ends at about {context.when(ends)}"
     return Run(context.line(record), context.to.job(job.id), span(seconds * 1_000), forecast)

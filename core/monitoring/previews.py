@@ -48,6 +48,10 @@ _URL_PASSWORD: Final = re.compile(rf"(://[^/\s:@]{{0,{_NAME_MAX}}}:)[^/\s]{{1,{_
 _OPTION_NAME: Final = re.compile(rf"(?<![\w-])([\w-]{{1,{_NAME_MAX}}})=(?!=)")
 _OPTION_VALUE: Final = re.compile(r"""'[^']{0,4000}'|"[^"]{0,4000}"|\{[^}]{0,4000}\}|[^\s&;]*[^\s&;,)'"]""")
 """A value in quotes or ODBC's braces, or else a word without the punctuation of a sentence around it."""
+_QUOTED_FIELD: Final = re.compile(
+    rf"""(?P<start>['"](?P<name>[\w-]{{1,{_NAME_MAX}}})['"]: ?b?(?P<quote>['"]))(?:\\.|[^\\\n]){{0,4000}}?(?P=quote)"""
+)
+"""A text in a printed dict, or in JSON that is part of a sentence."""
 _PRINTABLE: Final = frozenset({"UUID", "Decimal", "PosixPath", "WindowsPath"})
 
 
@@ -61,14 +65,17 @@ _is_named = lru_cache(maxsize=4_096)(is_named)  # a search asks about the same f
 
 
 def without_passwords(text: str, patterns: tuple[str, ...] = MASKED) -> str:
-    """Mask the passwords of URLs, and secrets written as `name=value`, as in a URL's query or a driver's DSN.
+    """Mask the passwords of URLs, and secrets written as `name=value` or `"name": "value"`.
 
-    Without patterns, nothing is masked.
+    The former is found in a URL's query or a driver's DSN. Without patterns, nothing is masked.
     """
     if not patterns:
         return text
     if "://" in text:
         text = _URL_PASSWORD.sub(rf"\1{MASK}@", text)
+    text = _QUOTED_FIELD.sub(
+        lambda field: field["start"] + MASK + field["quote"] if is_secret(field["name"], patterns) else field[0], text
+    )
     parts: list[str] = []
     copied, names = 0, (*patterns, "pwd")  # ODBC's name; that of a field is mostly a directory
     for option in _OPTION_NAME.finditer(text) if "=" in text else ():
@@ -81,7 +88,7 @@ def without_passwords(text: str, patterns: tuple[str, ...] = MASKED) -> str:
 
 def has_mask(text: str) -> bool:
     """Return True if MASK is the text, or stands where an address or JSON has a secret."""
-    return text == MASK or any(form in text for form in (f":{MASK}@", f"={MASK}", f'"{MASK}"'))
+    return text == MASK or any(form in text for form in (f":{MASK}@", f"={MASK}", f'"{MASK}"', f"'{MASK}'"))
 
 
 def preview(value: object, limit: int, patterns: tuple[str, ...] = MASKED) -> Any:

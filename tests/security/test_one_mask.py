@@ -5,6 +5,7 @@ import re
 from dataclasses import dataclass
 from datetime import datetime
 from enum import Enum
+from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import pydantic
@@ -40,6 +41,7 @@ def data():
 @callboard.job(name="masked.fails", max_attempts=1, serial="masked:1")
 def fails(given, password, dsn):
     del given, password
+    callboard.current_job().progress(0.5, f"reading {dsn}")
     raise ConnectionError(f"{SHOWN}: no answer from {dsn}")
 
 
@@ -133,6 +135,43 @@ def test_the_dashboard_masks_secrets_in_pages_suggestions_and_exports(ids):
         *(board.page(f"jobs.{kind}", q="queue:*") for kind in ("csv", "json")),
     ]
     assert [(HIDDEN.findall(page), SHOWN in page) for page in pages] == [([], True)] * len(pages)
+
+
+@callboard.job(name="masked.copies")
+def copies():
+    job = callboard.current_job()
+    job.progress(0.5, f"{SHOWN} postgres://ada:{secret('progress')}@db")
+    eventually(lambda: Path("looked").exists(), 60, "the test has looked")
+
+
+@callboard.job(name="masked.parent")
+def parent():
+    callboard.current_job().run("copy", copies.bind())
+
+
+@pytest.mark.slow
+def test_the_progress_of_a_running_job_and_of_a_child_is_masked(tmp_path, capsys, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("CALLBOARD_STORE", f"sqlite:///{tmp_path}/jobs.db")
+    monkeypatch.setenv("COLUMNS", "1000")
+
+    def shown(*words):
+        assert run(list(words)) == 0, capsys.readouterr().err
+        return capsys.readouterr().out
+
+    with callboard.connect() as queue, callboard.Worker(queue, callboard.WorkerConfig(concurrency=1, app=[__name__])):
+        job_id = queue.push(parent.bind())
+        try:
+            eventually(lambda: SHOWN in shown("status"), 30, "the progress")
+            for command in (["status"], ["job", job_id]):
+                for words in (command, [*command, "--json"]):
+                    masked = shown(*words)
+                    assert (HIDDEN.findall(masked), SHOWN in masked) == ([], True), words
+                    assert HIDDEN.search(shown(*words, "--reveal")), words
+            page = Board(queue.url).page("job", id=job_id)
+            assert (HIDDEN.findall(page), SHOWN in page) == ([], True)
+        finally:
+            Path("looked").touch()
 
 
 class Plan(Enum):

@@ -102,6 +102,18 @@ def test_filters_hold_and_text_is_for_people(place):
 
 
 @pytest.mark.slow
+def test_secrets_are_masked_unless_they_are_to_be_revealed(place):
+    with place.node("--queue", "default:1"):
+        failing = place.push("boom", "--arg", "text=no answer from postgres://ada:s3cr3t@db")
+        place.until("it failed", lambda s: s["jobs"]["failed_jobs"] == 1)
+        words = ("events", "--job", failing)
+        text, data = place.ok(*words), place.ok(*words, "--json")
+        assert ("s3cr3t" in text + data, "ada:***@db" in text) == (False, True)
+        assert json.loads(data)["token"][0] == 1, "a fencing token is no secret"
+        assert "ada:s3cr3t@db" in place.ok(*words, "--reveal")
+
+
+@pytest.mark.slow
 def test_events_of_several_nodes_are_one_list_by_time(place):
     def both():
         """All events and the last two, if none came meanwhile."""
