@@ -25,7 +25,7 @@ _EXTENDED_POLL_S: Final = 1.0
 _QUEUED_MAX_S: Final = 0.25
 """The longest that a job stays queued in a worker process, where it was expected to wait for AHEAD_MAX_S."""
 _NO_RUN_MAX_S: Final = 30.0
-"""The longest that a worker process may have jobs without starting one."""
+"""The longest that a worker process may have jobs without starting one, if their time limits are shorter."""
 _MARGIN_S: Final = 0.001
 """The margin after a stall threshold at which the poll is scheduled, so that it finds the threshold passed."""
 
@@ -137,14 +137,17 @@ class Watchdog:
             link.work.stalled = True  # after `take_back`, which resets it
 
     def _kill_if_blocked(self, link: ProcessLink, runs: list[tuple[Span, float]], now_s: float) -> None:
-        """Kill a worker process that starts none of its jobs. A task that blocks its loop has no time limit."""
+        """Kill a worker process that starts none of its jobs. A task that blocks its loop has no time limit.
+
+        It gets that of the jobs, since it may be a warm-up, which each replacement would begin again.
+        """
         polls, counts = link.polls, (link.work.ended, link.work.jobs.next)
         if runs or not (link.work.held and link.ready):
             polls.no_run_since = None
         elif polls.no_run_since is None or polls.no_run_since[0] != counts:
             polls.no_run_since = counts, now_s
-        elif now_s - polls.no_run_since[1] > _NO_RUN_MAX_S:
-            reason = f"it has started none of its jobs for {_NO_RUN_MAX_S:g} s, as when a task blocks its event loop"
+        elif now_s - polls.no_run_since[1] > (limit_s := max(_NO_RUN_MAX_S, polls.shortest_s)):
+            reason = f"it has started none of its jobs for {limit_s:g} s, as when a task blocks its event loop"
             self._processes.kill(link, reason)
 
     def _warn(self, link: ProcessLink, index: int, now_s: float) -> None:

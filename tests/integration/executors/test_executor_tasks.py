@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import pytest
@@ -77,7 +78,9 @@ def test_a_process_whose_loop_a_task_blocks_is_replaced(rig, tmp_path, monkeypat
     rig.run("leaves_blocking_task", path=str(tmp_path / "notes"))
     eventually(lambda: lines(tmp_path / "notes"), 10, "the task blocks")
     monkeypatch.setattr(watchdog, "_NO_RUN_MAX_S", 1.0)
-    end = rig.run("pid")
+    began_s = time.monotonic()
+    end = rig.run("pid", timeout_s=5)
+    assert time.monotonic() - began_s >= 5, "the task may be a warm-up, which gets as long as the job would"
     assert (end.kind, end.result != before) == (EndKind.COMPLETED, True)
     assert "a task blocks its event loop" in rig.recorder.of("child.killed")[0].fields["reason"]
 
