@@ -130,7 +130,14 @@ class OpenTransactions:
         """Roll back what this run has left open. Return what remains, for which the process must be replaced.
 
         A durable job falls asleep too often for a search each time, so that takes an open transaction in plain view.
+        The caller must not be handling the run's exception, whose traceback keeps the job's variables alive.
         """
+        if not self._roll_back(token, others, is_asleep=is_asleep):
+            return ""
+        gc.collect()  # a session that nothing refers to any more ends its transaction as it is freed
+        return self._roll_back(token, others, is_asleep=is_asleep)
+
+    def _roll_back(self, token: Token, others: Others, *, is_asleep: bool) -> str:
         if not (classes := _loaded_classes()):
             return ""
         from_start = {id(one): one for reference in self._from_start.values() if (one := reference()) is not None}

@@ -291,11 +291,12 @@ class AsyncProcess(WorkerProcess):
         except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
             self.leave_if_forked(error)
             ending = _judge(slot, run, error)
-            self.end_transactions(run, ending)
-            return ending
-        if self.forked:  # saves a call
-            self.leave_if_forked(None)
-        return Ending(EndKind.DISPLACED) if slot.displaced else None  # it has caught its cancel, and returned
+        else:
+            if self.forked:  # saves a call
+                self.leave_if_forked(None)
+            return Ending(EndKind.DISPLACED) if slot.displaced else None  # it has caught its cancel, and returned
+        self.end_transactions(run, ending)
+        return ending
 
     def _in_thread(self, slot: Slot, index: int, run: Run, context: Context) -> Any:
         """Run a synchronous job. Return its awaitable, its Ending if it raised, or None."""

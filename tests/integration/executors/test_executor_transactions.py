@@ -87,6 +87,17 @@ def test_the_next_job_does_not_commit_half_a_transfer(hosts, take_lines, kind, w
 
 
 @SLOW
+@pytest.mark.parametrize("name", ["drops_its_session", "drops_its_session_async"])
+@pytest.mark.parametrize("kind", ["thread", "asyncio"])
+def test_a_session_that_only_the_failed_job_had_costs_no_process(hosts, take_lines, kind, name):
+    with hosts.running(kind, 1) as rig:
+        before = run_to_its_end(rig, "note", way="scoped session")
+        assert rig.run(name).kind == EndKind.RAISED
+        after = run_to_its_end(rig, "note", way="scoped session")
+    assert (take_lines(), after) == (["note", "note"], before)
+
+
+@SLOW
 @pytest.mark.templates
 def test_nor_in_a_spawned_process(shop, take_lines):
     with running("process", 1, app=(APP,), variables=shop[2], start_method="spawn") as rig:

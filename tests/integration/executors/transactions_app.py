@@ -71,6 +71,18 @@ def transfer(way, how="error"):
 
 
 @callboard.job
+def drops_its_session():
+    own = Session(engine)
+    insert(own, "debit")
+    end("error")
+
+
+@callboard.job
+async def drops_its_session_async():
+    drops_its_session()
+
+
+@callboard.job
 def note(way):
     insert(WAYS[way](), "note")
     WAYS[way]().commit()
