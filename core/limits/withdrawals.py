@@ -88,6 +88,8 @@ class Withdrawals:
                 return None
             self._admitted.give_up_keys(row.id, spec)
             return AdmissionStep(row, ADMITTED, KEYLESS | USED | UNTOUCHED)
+        if not (spec.keys or self._queues.is_active(spec.queue)):
+            return None  # nobody can use its turn, and later jobs that are still ready would pass it at the resume
         if not can_be_withdrawn(job) or job.position <= self._free_slots.rank_limit(spec.queue):
             return None
         if row.id not in self._admitted.positions:

@@ -56,6 +56,25 @@ def test_new_slots_are_filled_although_no_job_ends(rig: Rig):
     assert len(cluster.running) == 5
 
 
+@pytest.mark.parametrize("key", [None, "api"])
+def test_a_tenants_jobs_keep_their_order_through_a_brief_pause(rig: Rig, key):
+    """The leader learns of the pause late, so it admits some jobs meanwhile."""
+    cluster = Cluster(rig, q=6)
+    set_key_limit(rig.store, "api", KeyLimit(running=8))
+    cluster.push("first", tenant="acme")
+    cluster.end("first0")
+    rig.clock.advance(2)
+    rig.store.set_paused("q", paused=True)
+    for name in "abcdefghi":
+        rig.clock.advance(0.2 if name < "f" else 0)
+        cluster.push(name, tenant="acme", key=key)
+    rig.store.set_paused("q", paused=False)
+    cluster.round()
+    cluster.wait(4)
+    cluster.run(3, slowly=True)
+    assert "".join(job_id[0] for job_id in cluster.started[1:]) == "abcdefghi"
+
+
 def test_jobs_on_a_stopping_node_take_no_slots_of_another(rig: Rig):
     cluster = Cluster(rig, q=6)
     cluster.push("import", 6, tenant="acme")
