@@ -19,6 +19,8 @@ from callboard.core.execution.stopping import Interrupted
 from callboard.core.records import ErrorRecord, Step
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from callboard.backends.executors.runs.run import Run
 
 engine: Final = providers.engine()
@@ -86,12 +88,22 @@ def _judge(run: Run, error: BaseException) -> Ending:
     return Ending(EndKind.RAISED, record, retry_after_s=retry_after_s)
 
 
+def _check_throttled_key(key: object, keys: Sequence[str]) -> None:
+    """Raise InvalidArgument for what no job has as its key, such as a `Limit`, or a key that is not filled in."""
+    if key is not None and key not in keys and (not isinstance(key, str) or "{" in key):
+        raise InvalidArgument(
+            f"Throttled(key=...) takes the text of one limit key with its values filled in, not {key!r}: "
+            f"this job has {', '.join(map(repr, keys))}"
+        )
+
+
 def _snoozed(run: Run, error: Snooze, record: ErrorRecord) -> Ending:
     try:
         snooze_s = from_now(error.after, "Snooze(after)")
-        if isinstance(error, Throttled) and run.body.options.get("limit"):
+        if isinstance(error, Throttled) and (keys := run.body.options.get("limit")):
             from callboard.core.limits.stored_admission import report_throttle  # noqa: PLC0415 - few jobs need it
 
+            _check_throttled_key(error.key, keys)
             report_throttle(engine.store_of_jobs(), run.context.job_id, snooze_s, error.key)
         return Ending(EndKind.RAISED, record, snooze_s=snooze_s)
     except InvalidArgument as invalid:

@@ -95,6 +95,20 @@ def test_throttled_job_holds_back_only_the_key_that_it_names(queue, key, go_on, 
     assert sorted(ran) == ["a1", "a1", "a2", "b1"]
 
 
+@callboard.job(name="limittest.misnamed", limit="hook:{endpoint}", max_attempts=1)
+def misnamed(endpoint: str, *, as_limit: bool) -> None:
+    key = callboard.Limit(f"hook:{endpoint}", running=1) if as_limit else "hook:{endpoint}"
+    raise callboard.Throttled(60, key=key)
+
+
+@pytest.mark.parametrize("as_limit", [False, True])
+def test_throttled_refuses_what_is_no_key(queue, as_limit):
+    job_id = queue.push(misnamed.bind("a", as_limit=as_limit))
+    testing.drain(queue)
+    with pytest.raises(callboard.JobFailed, match=r"takes the text of one limit key .* this job has 'hook:a'"):
+        queue.result(job_id, timeout=0)
+
+
 def test_a_rate_spreads_jobs_over_time(queue):
     set_key_limit(queue.store, "stripe", KeyLimit(running=None, rate=2, per_s=60.0))
     for number in range(5):
