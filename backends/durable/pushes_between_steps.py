@@ -18,6 +18,7 @@ from callboard.backends.durable.run_state import call_before, has_store
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.executors.engine_port import run_parts
 from callboard.core.durable.history import load_history
+from callboard.core.durable.history_format import last_calls
 from callboard.core.durable.sent_records import RECORD_MAX_BYTES, Sent, SentRecords, pack_returned
 
 if TYPE_CHECKING:
@@ -103,6 +104,14 @@ class PushesBetweenSteps:
     def is_failed_hook(self) -> bool:
         """True in the run of a `failed()` hook, which shares the job's history and none of its pushes."""
         return self._parts.run.is_failed_hook
+
+    def is_replayed(self) -> bool:
+        """Return True if an earlier run has gone on from the caller's place to a step or wait. Raises store errors."""
+        if self.is_in_step or self.is_failed_hook:
+            return False
+        if (steps := self._steps) is not None and steps.history.is_read:
+            return not all(map(steps.has_reached, steps.history.last_calls))
+        return has_store() and bool(last_calls(load_history(store_of_jobs(), self._context.job_id)))
 
     def read(self) -> None:
         """Load the records of earlier runs, once. Raises store errors."""

@@ -19,7 +19,7 @@ from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.batches import firsts_in, ids_in
 from callboard.core.storage.ids import flow_of
 from callboard.pushes import events, posts
-from callboard.pushes.duplicates import cancelled_id, check_ids, with_chosen_ids
+from callboard.pushes.duplicates import cancelled_id, id_conflicts
 from callboard.reads.results import unknown
 
 if TYPE_CHECKING:
@@ -180,7 +180,7 @@ def push(
 
     Raises:
         InvalidArgument: A job is to raise for a duplicate, which only the commit can show.
-        Conflict: An id is that of another kind of job, or of a cancelled one.
+        Conflict: An id is that of another kind of job, or of a cancelled one. All other jobs are pushed.
     """
     for job in firsts_in(jobs):
         if job.on_duplicate == "raise":
@@ -189,8 +189,10 @@ def push(
                 "push waits for the commit: push in `on_commit`",
                 job=job.name,
             )
-    _refuse_cancelled(transaction, chosen := with_chosen_ids(jobs))
-    check_ids(store, chosen)
+    conflicts = id_conflicts(store, jobs) | _cancelled_in(transaction, jobs)
+    if conflicts:
+        _defer_push(transaction, [job for job in jobs if flow_of(job.id) not in conflicts], write)
+        raise next(iter(conflicts.values()))
     holders = _defer_push(transaction, jobs, write)
     return tuple(holders.get(job_id, job_id) for job_id in ids_in(jobs))
 
@@ -203,7 +205,8 @@ def after_cancels(
     Raises:
         Conflict: The transaction cancels a job with one of these ids.
     """
-    _refuse_cancelled(transaction, jobs)
+    for error in _cancelled_in(transaction, jobs).values():
+        raise error
     found = dict(zip(ids_in(jobs), receipt.ids, strict=True))
     freed = {job_id for job_id, holder in found.items() if transaction.has(("cancelled", holder))}
     if not freed:
@@ -215,10 +218,9 @@ def after_cancels(
     return receipt._replace(ids=tuple(found[job_id] for job_id in ids_in(jobs)), new=receipt.new + new)
 
 
-def _refuse_cancelled(transaction: Transaction, jobs: Sequence[NewJob]) -> None:
-    for job in jobs:
-        if transaction.has(("cancelled", job.id)):
-            raise cancelled_id(job)
+def _cancelled_in(transaction: Transaction, jobs: Sequence[NewJob]) -> dict[str, Conflict]:
+    """Return, by id, the errors of the jobs whose ids are those of jobs that the transaction cancels."""
+    return {job.id: cancelled_id(job) for job in firsts_in(jobs) if transaction.has(("cancelled", job.id))}
 
 
 def _defer_push(

@@ -13,9 +13,10 @@ from callboard.core.storage.ids import FLOW_NAME, MEMBER, flow_of, is_fresh
 from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.push_errors import after_push
 from callboard.core.storage.unique_keys import bare_key, is_same_job
+from callboard.pushes.replayed import is_replayed
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, NewJob, PushReceipt
@@ -44,7 +45,11 @@ def check_receipt(
     duplicates = [(job, found) for job, found in pushed if found != job.id]
     with after_push(job.id for job, _ in pushed):
         if candidates := _possible_repeats(jobs, receipt):
-            duplicates += _check_repeats(store, candidates, read_uncommitted)
+            holders = _holders_of(store, candidates, read_uncommitted)
+            for _, error in _conflicts(store, jobs, candidates, holders):
+                raise error
+            known = sum(job.id == found for job, found in zip(jobs, receipt.ids, strict=False)) - receipt.new
+            duplicates += [(job, job.id) for job in _surest_first(candidates, holders)[:known]]
         for job, holder_id in duplicates:
             if job.on_duplicate == "raise":
                 raise Duplicate(
@@ -53,9 +58,10 @@ def check_receipt(
         _check_caller(store, jobs, duplicates)
 
 
-def check_ids(store: JobStore, jobs: Sequence[NewJob]) -> None:
-    """Raise Conflict if a push that is made later would, because of a job that has one of these ids now."""
-    _check_holders(store, jobs, records_of(store, [job.id for job in jobs]))
+def id_conflicts(store: JobStore, jobs: Sequence[NewJob]) -> dict[str, Conflict]:
+    """Return, by id, the errors that a later push would get because of the jobs that have its ids now."""
+    chosen = with_chosen_ids(jobs)
+    return dict(_conflicts(store, jobs, chosen, records_of(store, [job.id for job in chosen])))
 
 
 def with_chosen_ids(jobs: Iterable[NewJob]) -> list[NewJob]:
@@ -81,7 +87,7 @@ def id_conflict(store: JobStore, job: NewJob, holder: JobRecord) -> Conflict | N
             "such as one that begins with the job's name",
             job.id,
         )
-    if holder.state is not JobState.CANCELLED:
+    if holder.state is not JobState.CANCELLED or is_replayed():  # it was cancelled since the run that pushed it
         return None
     from callboard.core.scheduling.replacements import successors_of  # noqa: PLC0415 - keeps a producer's import fast
 
@@ -106,23 +112,49 @@ def _possible_repeats(jobs: Sequence[NewJob], receipt: PushReceipt) -> list[NewJ
     return tops if len(tops) == 1 else with_chosen_ids(tops)  # a single one may be a new job's id, pushed again
 
 
-def _check_repeats(
-    store: JobStore, jobs: Sequence[NewJob], read_uncommitted: ReadRecords | None
-) -> list[tuple[NewJob, str]]:
-    """Raise Conflict for an id that is another job's. Return the jobs with their ids, the surest repeat first."""
+def _holders_of(store: JobStore, jobs: Sequence[NewJob], read_uncommitted: ReadRecords | None) -> dict[str, JobRecord]:
     holders = records_of(store, [job.id for job in jobs])
     if read_uncommitted is not None and (unseen := {job.id for job in jobs} - holders.keys()):
         holders |= read_uncommitted(unseen)
-    _check_holders(store, jobs, holders)
-    # A job that has only left its id behind has no record. Of the others, this push has written the newest.
-    by_age = sorted(jobs, key=lambda job: holders[job.id].ref if job.id in holders else -1)
-    return [(job, job.id) for job in by_age]
+    return holders
 
 
-def _check_holders(store: JobStore, jobs: Sequence[NewJob], holders: Mapping[str, JobRecord]) -> None:
+def _surest_first(jobs: Sequence[NewJob], holders: Mapping[str, JobRecord]) -> list[NewJob]:
+    """Sort possible repeats: those whose ids came earlier in this push, and then the others by their holders' age."""
+    firsts: dict[str, NewJob] = {}
+    again: list[NewJob] = []
     for job in jobs:
-        if job.id in holders and (error := id_conflict(store, job, holders[job.id])) is not None:
-            raise error
+        if job.id in firsts:
+            again.append(job)
+        else:
+            firsts[job.id] = job
+    # A job that has only left its id behind has no record. Of the others, this push has written the newest.
+    return again + sorted(firsts.values(), key=lambda job: holders[job.id].ref if job.id in holders else -1)
+
+
+def _conflicts(
+    store: JobStore, pushed: Sequence[NewJob], jobs: Sequence[NewJob], holders: Mapping[str, JobRecord]
+) -> Iterator[tuple[str, Conflict]]:
+    """Yield the id and the error of each of `jobs` that is no harmless repeat. They are a part of `pushed`."""
+    for job in jobs:
+        if (holder := holders.get(job.id)) is not None:
+            error = id_conflict(store, job, holder) or _workflow_conflict(store, pushed, holder)
+            if error is not None:
+                yield job.id, error
+
+
+def _workflow_conflict(store: JobStore, pushed: Sequence[NewJob], holder: JobRecord) -> Conflict | None:
+    if holder.name != FLOW_NAME:
+        return None
+    from callboard.core.workflows.kinds import is_same_kind  # noqa: PLC0415 - keeps a producer's import fast
+
+    if is_same_kind(store, pushed, holder):
+        return None
+    return Conflict(
+        f"a workflow was not pushed: its id {holder.id!r} belongs to another kind of workflow; use another id, such as "
+        "one that begins with the workflow's name",
+        holder.id,
+    )
 
 
 def _check_caller(store: JobStore, jobs: Sequence[NewJob], duplicates: Sequence[tuple[NewJob, str]]) -> None:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
+from callboard.core.errors import Conflict, Duplicate
 from callboard.core.job import job_here
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+    from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Sequence
 
     from callboard.backends.durable.pushes_between_steps import PushesBetweenSteps
     from callboard.pushes.deferred import Transaction
@@ -29,6 +31,11 @@ def record_repeatable(name: str) -> None:
     """Tell the calling job, if there is one, that it has pushed this job without an id or a unique key."""
     if (pushes := _pushes_here()) is not None:
         pushes.note_keyless(name)
+
+
+def is_replayed() -> bool:
+    """Return True if the caller is a job outside its steps, at a place that an earlier run has got past."""
+    return (pushes := _pushes_here()) is not None and pushes.is_replayed()
 
 
 def between_steps() -> Once | None:
@@ -69,12 +76,22 @@ class Once:
         else:
             transaction.after_commit(record)
 
+    @contextmanager
+    def _recording(self, digest: bytes, transaction: Transaction | None) -> Generator[set[str]]:
+        """Enclose one write, and record its Conflict. A job that catches that must get it in its replays too."""
+        with self._pushes.recording() as keyless:
+            try:
+                yield keyless
+            except Conflict as error:
+                self._record([digest], [_as_record(error)], keyless, transaction)
+                raise
+
     def write(self, what: object, write: Callable[[], T], transaction: Transaction | None = None) -> T:
         """Make a write that returns plain data, unless an earlier run has. It counts once `transaction` commits."""
         self._pushes.read()
         if earlier := self._pushes.earlier(self._place, digest := self._digest(what)):
-            return cast("T", earlier[0])
-        with self._pushes.recording() as keyless:
+            return cast("T", _replayed(earlier[0]))
+        with self._recording(digest, transaction) as keyless:
             returned = write()
         self._record([digest], [returned], keyless, transaction)
         return returned
@@ -87,8 +104,8 @@ class Once:
 
             await to_thread(self._pushes.read)
         if earlier := self._pushes.earlier(self._place, digest):
-            return cast("T", earlier[0])
-        with self._pushes.recording() as keyless:
+            return cast("T", _replayed(earlier[0]))
+        with self._recording(digest, None) as keyless:
             returned = await write()
         self._record([digest], [returned], keyless, None)
         return returned
@@ -111,7 +128,8 @@ class Once:
         pushes, place = self._pushes, self._place
         pushes.read()
         room, digests, written = pushes.room, list[bytes](), list[str]()
-        known: dict[int, str] = {}
+        known: dict[int, Any] = {}
+        conflict: list[object] = []  # it is recorded in place of the first id
 
         def new_items() -> Iterator[T]:
             for position, item in enumerate(items):
@@ -125,12 +143,28 @@ class Once:
         with pushes.recording() as keyless:
             try:
                 write(new_items(), written)
+            except Conflict as error:
+                conflict.append(_as_record(error))
+                raise
             finally:  # the jobs before an error stay
-                self._record(digests, tuple(written), keyless, transaction)
+                self._record(digests, (*conflict, *written[len(conflict) :]), keyless, transaction)
         if not known:
             return written
         new = iter(written)
-        return [known[position] if position in known else next(new) for position in range(len(known) + len(written))]
+        return [_replayed(known[at]) if at in known else next(new) for at in range(len(known) + len(written))]
+
+
+def _as_record(error: Conflict) -> object:
+    return {"conflict": error.message, "job": error.job, "is_duplicate": isinstance(error, Duplicate)}
+
+
+def _replayed(record: object) -> Any:
+    """Return what an earlier run's write has returned, or raise its Conflict."""
+    match record:
+        case {"conflict": str(message), "job": str() | None as job, "is_duplicate": bool(is_duplicate)}:
+            raise (Duplicate if is_duplicate else Conflict)(message, job)
+        case _:
+            return record
 
 
 def _packer() -> Callable[[object], bytes]:

@@ -14,6 +14,7 @@ from callboard.core.execution.result import encode_result
 from callboard.core.records import RESULT_TTL_S
 from callboard.core.storage.ids import FLOW_NAME, MEMBER, SINGLE, id_in_step
 from callboard.core.storage.key_spec import keys_of, limit_option, merge_costs, pack_key_spec, unpack_key_spec
+from callboard.core.workflows.kinds import DEFAULT_NAMES
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body
 from callboard.pushes.job_template import JobTemplate, refuse_on_duplicate
@@ -29,7 +30,6 @@ if TYPE_CHECKING:
 
 _INHERITED: Final = tuple(option.name for option in OPTIONS.values() if option.workflow == "inherited")
 """Options that a workflow's jobs inherit, unless their steps set them."""
-_DEFAULT_NAMES: Final = frozenset({"workflow", "chain", "group", "chord"})
 
 
 class FlowPush:
@@ -111,7 +111,7 @@ class FlowPush:
 
     def _key_owner(self, name: str) -> str:
         """Return what the workflow's unique key belongs to: its name or, if it was given none, its first job's."""
-        if name in _DEFAULT_NAMES:
+        if name in DEFAULT_NAMES:
             return f"{FLOW_NAME} of {next((job.definition.name for step in self._steps for job in step.jobs), '')}"
         return f"{FLOW_NAME} named {name.replace('@', ' ')}"  # in a job's name, a version would follow
 

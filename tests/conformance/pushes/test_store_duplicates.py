@@ -124,6 +124,20 @@ def test_the_id_of_another_kind_of_job_is_refused(queue, push):
         push(ship.bind(), id="order:7")
 
 
+def test_the_id_of_another_kind_of_workflow_is_refused(queue):
+    def named(name, job):
+        return callboard.Workflow(name).add("one", job.bind())
+
+    for flow in (named("fulfil", invoice), named("fulfil", ship)):
+        assert queue.push(flow, id="order:7") == "order:7"
+    with pytest.raises(Conflict, match="its id 'order:7' belongs to another kind of workflow"):
+        queue.push(named("refund", invoice), id="order:7")
+    for flow in (callboard.chain(invoice.bind()), callboard.group([invoice.bind(8), ship.bind()])):
+        assert queue.push(flow, id="order:8") == "order:8"
+    with pytest.raises(Conflict, match="its id 'order:8' belongs to another kind of workflow"):
+        queue.push(callboard.chain(ship.bind()), id="order:8")
+
+
 def test_push_many_refuses_one_id_for_two_kinds_of_job(queue):
     with pytest.raises(Conflict, match=r"'duplicates\.ship' was not pushed"):
         queue.push_many([invoice.bind(), ship.bind()], ids=["order:7"] * 2)
@@ -152,6 +166,17 @@ def test_push_many_names_the_id_that_was_taken(queue):
     with pytest.raises(Duplicate) as raised:
         queue.push_many([invoice.using(on_duplicate="raise").bind()] * 3, ids=["a", "b", "c"])
     assert raised.value.job_id == "b"
+
+
+def test_push_many_names_an_id_that_it_was_given_twice(queue):
+    with pytest.raises(Duplicate) as raised:
+        queue.push_many([invoice.bind()] * 3, ids=["a", "b", "b"], on_duplicate="raise")
+    assert raised.value.job_id == "b"
+
+
+def test_push_many_does_not_call_a_new_job_a_duplicate(queue):
+    queue.push(invoice.bind(), id="b")
+    assert queue.push_many([invoice.using(on_duplicate="raise").bind(), invoice.bind()], ids=["a", "b"])[0] == "a"
 
 
 @pytest.mark.parametrize(

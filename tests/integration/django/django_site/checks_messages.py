@@ -261,6 +261,12 @@ class Messages(TransactionTestCase):
                 with self.assertRaisesMessage(callboard.Conflict, "belongs to a cancelled job"):
                     self.queue.push(await_approval.bind(), id=job_id)
 
+    def test_push_many_writes_all_other_jobs_before_it_raises(self):
+        self.plain.cancel(self.waiting_job(id="order:5"))
+        with transaction.atomic(), self.assertRaisesMessage(callboard.Conflict, "'order:5' belongs to a cancelled"):
+            self.queue.push_many([await_approval.bind()] * 3, ids=["order:4", "order:5", "order:6"], delay=60)
+        self.assertEqual([self.state(f"order:{n}") for n in (4, 5, 6)], ["delayed", "cancelled", "delayed"])
+
     def test_an_event_does_not_overtake_a_post(self):
         job_id, had_event = self.waiting_job(), []
         with transaction.atomic():

@@ -336,3 +336,46 @@ def test_a_push_that_is_not_repeated_is_neither_warned_of_nor_reported(lab, how)
     lab.id = as_job(between_steps(lambda: SAFE[how](lab.queue))).push()
     testing.drain(lab.queue, delayed=True, check_replay=True)
     assert (lab.queue.job(lab.id).state, warnings(lab), len(mails(lab))) == ("completed", [], 1)
+
+
+RAISING = {
+    "push": lambda queue, job: queue.push(job),
+    "apush": lambda queue, job: asyncio.run(queue.apush(job)),
+    "push_many": lambda queue, job: queue.push_many([mail.bind(2), job, mail.bind(3)]),
+}
+
+
+@pytest.mark.parametrize("how", RAISING)
+def test_a_replay_gets_the_duplicate_although_the_key_is_free_by_then(lab, how):
+    holder, caught = unique_mail.later(5), []
+
+    def push():
+        with pytest.raises(callboard.Duplicate, match="has its unique key") as raised:
+            RAISING[how](lab.queue, unique_mail.using(on_duplicate="raise").bind())
+        caught.append(raised.value.job_id)
+
+    lab.id = as_job(between_steps(push)).push()
+    testing.drain(lab.queue, delayed=True)
+    assert (lab.queue.job(lab.id).state, caught) == ("completed", [holder] * 2)
+    assert mails(lab) == ([1, 2, 3] if how == "push_many" else [1])
+
+
+@pytest.mark.parametrize("is_first_call", [False, True])
+@pytest.mark.parametrize("pushes_anew", [False, True])
+def test_a_cancelled_id_is_refused_only_after_the_replay(lab, is_first_call, pushes_anew):
+    def remind():
+        lab.queue.push(mail.bind(uuid.uuid4().hex), id="reminder", delay=86_400)  # so no record fits a replay
+
+    def work():
+        if not is_first_call:
+            current_job().step("charge", int)
+        remind()
+        current_job().step("call off", lambda: bool(lab.queue.cancel("reminder")))
+        current_job().sleep("wait", 60)
+        if pushes_anew:
+            with pytest.raises(callboard.Conflict, match="cancelled"):
+                remind()
+
+    lab.id = as_job(work).push()
+    testing.drain(lab.queue, delayed=True)
+    assert lab.queue.job(lab.id).state == "completed"
