@@ -13,7 +13,6 @@ from callboard.core.storage.ids import FLOW_NAME, MEMBER, flow_of, is_fresh
 from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.push_errors import after_push
 from callboard.core.storage.unique_keys import bare_key, is_same_job
-from callboard.pushes.replayed import is_replayed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -87,11 +86,20 @@ def id_conflict(store: JobStore, job: NewJob, holder: JobRecord) -> Conflict | N
             "such as one that begins with the job's name",
             job.id,
         )
-    if holder.state is not JobState.CANCELLED or is_replayed():  # it was cancelled since the run that pushed it
+    if holder.state is not JobState.CANCELLED or _is_replayed():
         return None
     from callboard.core.scheduling.replacements import successors_of  # noqa: PLC0415 - keeps a producer's import fast
 
     return None if successors_of(store, [holder.id]) else cancelled_id(job)  # a newer job does a replaced one's work
+
+
+def _is_replayed() -> bool:
+    """Return True if a durable job repeats an earlier run's push, whose job may have been cancelled since."""
+    if (caller := job_here()) is None or caller.steps_of is None:
+        return False
+    from callboard.backends.durable.job_steps import pushes_of_run  # noqa: PLC0415 - only jobs get here
+
+    return pushes_of_run(caller).is_replayed()
 
 
 def cancelled_id(job: NewJob) -> Conflict:

@@ -33,11 +33,6 @@ def record_repeatable(name: str) -> None:
         pushes.note_keyless(name)
 
 
-def is_replayed() -> bool:
-    """Return True if the caller is a job outside its steps, at a place that an earlier run has got past."""
-    return (pushes := _pushes_here()) is not None and pushes.is_replayed()
-
-
 def between_steps() -> Once | None:
     """Return the means to make a write once, or None unless the caller is a job outside its steps."""
     pushes = _pushes_here()
