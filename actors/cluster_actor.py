@@ -152,6 +152,7 @@ class ClusterActor(Actor):
     def _changed(self) -> None:
         self._read_term_at_s = self._read_members_at_s = -math.inf
         self.tell(ELECTOR, ClusterChanged())
+        self.parts.cluster_changed()
 
     @handles(Campaign)
     def campaign(self, message: Campaign) -> None:

@@ -63,6 +63,7 @@ class Parts:
         replays: The broadcasts already received; survives actor restarts.
         answer: Answers requests that need no actor (the node's jobs and events); returns None for others.
         has_ended: Returns whether a boot id's node is provably dead (`callboard.core.cluster.process_identity`).
+        cluster_changed: Called when the leader or the members change, on nodes that may lead. Must not block.
         counted: Receives the store's counts each minute while this node leads. Must not block.
         leads: Receives the epoch of each term that this node begins. Must not block.
         shares_commits: Returns whether steps have recently queued for this node's commits.
@@ -102,6 +103,7 @@ class Parts:
     answer: Callable[[Message], Message | None] = lambda _message: None
     has_ended: Callable[[str], bool] = lambda _boot_id: False
     leads: Callable[[int], None] = lambda _epoch: None
+    cluster_changed: Callable[[], None] = lambda: None
     counted: Callable[[Sequence[QueueCounts]], None] = lambda _counts: None
     shares_commits: Callable[[], bool] = bool
     usage: Callable[[], NodeUsage | None] = lambda: None

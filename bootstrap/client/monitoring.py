@@ -20,6 +20,7 @@ from callboard.core.cluster import foreign_leader
 from callboard.core.cluster.node_status import StoredStatus, read_statuses
 from callboard.core.errors import InvalidArgument, QueueError, Unavailable
 from callboard.core.events import level_number
+from callboard.core.leader.stored_holds import read_unroutable
 from callboard.core.messages import (
     AskStatus,
     FollowEvents,
@@ -29,24 +30,27 @@ from callboard.core.monitoring.waits import count_waiting
 from callboard.core.records import JobState
 from callboard.core.scheduling import opening_hours
 from callboard.core.storage.payload_keys import sealing_of
-from callboard.reads.status import RUNNING_MAX, Status, status_of, with_backlogs, with_warnings
+from callboard.reads.problems import with_problems
+from callboard.reads.status import RUNNING_MAX, Status, status_of, with_backlogs, with_summary, with_warnings
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.control.discovery import Discovery
     from callboard.core.monitoring.minutes import History
+    from callboard.core.monitoring.throughput import MinuteRuns
     from callboard.core.records import SessionView
 
 
 class ClientMonitoring(ClientNodes):
     """Status and log events."""
 
-    def status(self, history: History | None = None) -> Status:
+    def status(self, history: History | None = None, runs: Mapping[int, MinuteRuns] | None = None) -> Status:
         """Return the cluster's state: nodes, leader and epoch, queues with counts, slots, running jobs and health.
 
         Args:
             history: Internal. The last minutes' history, if the caller has already read it.
+            runs: Internal. Likewise, the last hour's runs by minute.
 
         Example:
             >>> job_id = client.push(send_receipt.bind(17), queue="emails")
@@ -65,7 +69,7 @@ class ClientMonitoring(ClientNodes):
         leaderless = not (answers or stored) and self._is_leaderless()
         registered = sessions  # nodes are also silent if the store takes no writes
         sessions = _unresponsive(sessions) if leaderless else sessions
-        counts, unroutable = store.job_counts(), with_needs(store, store.unroutable_jobs(), sessions)
+        counts, unroutable = store.job_counts(), with_needs(store, read_unroutable(store), sessions)
         fence = store.fence()
         running = store.jobs(JobState.RUNNING, None, RUNNING_MAX) if any(one.running for one in counts) else ()
         answers |= {boot_id: one.current(fence, running) for boot_id, one in stored.items()}
@@ -79,13 +83,13 @@ class ClientMonitoring(ClientNodes):
             unroutable,
             count_waiting(store, counts),
             hours=opening_hours.openings(store),
-            leaderless=leaderless,
             stalls=read_stalls(store, keys=self._keys, sessions=registered, counts=counts, running=running),
         )
         if found.nodes and found.leader is None:
             with suppress(QueueError):  # the cluster backend is unavailable, which the nodes report
                 found = replace(found, trouble=self.trouble())
-        return with_backlogs(with_warnings(found, store), store, counts, history, running)
+        found = with_backlogs(with_warnings(found, store), store, counts, history, running)
+        return with_summary(with_problems(found, store, runs, leaderless=leaderless), store)
 
     def living(self) -> tuple[SessionView, ...]:
         """Return the sessions of live nodes. If none answers and none leads, only those with a local process count."""

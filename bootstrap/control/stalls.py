@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from callboard.core.monitoring.stalls import DueJob, Stall
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord, QueueCounts, SessionView
+    from callboard.core.records import FenceView, JobRecord, QueueCounts, SessionView
 
 CONFIRM_S: Final = 2.0
 """For how long a stall must be seen. Nothing stored says when a queue was resumed, or a limit or a slot got free."""
@@ -72,7 +72,7 @@ def read_stalls(
     while True:
         began_s = time.monotonic()
         views = living(store) if sessions is None else sessions
-        found = stalls(read_facts(store, views, partial(_ask_nodes, store, keys, views), counts, running))
+        found = stalls(read_facts(store, views, partial(ask_nodes, store, keys, views), counts, running))
         first_seen_s = {job: first_seen_s.get(job, began_s) for job in found}
         _last_looks[store] = _Look(time.monotonic(), first_seen_s)
 
@@ -87,11 +87,22 @@ def read_stalls(
         sessions = counts = running = None
 
 
-def _ask_nodes(store: JobStore, keys: ClusterKeys | None, views: Sequence[SessionView]) -> dict[str, NodeReport]:
-    """Return each node's stored status or, if that is missing or old, its answer by socket. Nothing is written."""
+def ask_nodes(
+    store: JobStore,
+    keys: ClusterKeys | None,
+    views: Sequence[SessionView],
+    newer: tuple[FenceView, Sequence[JobRecord]] | None = None,
+) -> dict[str, NodeReport]:
+    """Return each node's stored status or, if that is missing or old, its answer by socket. Nothing is written.
+
+    `newer` has the store's fence and running jobs, by which stored statuses are then updated.
+    """
     stored = read_statuses(store, views, ClusterKeys.of(secret_of_environment(CLUSTER_KEY)) if keys is None else keys)
     reports = {
-        boot_id: NodeReport(None if is_overdue(one.written_ms, one.now_ms) else one.status, one.written_ms)
+        boot_id: NodeReport(
+            None if is_overdue(one.written_ms, one.now_ms) else one.current(*newer) if newer else one.status,
+            one.written_ms,
+        )
         for boot_id, one in stored.items()
     }
     near = [view for view in views if is_near(view) and not ((one := stored.get(view.info.boot_id)) and one.is_fresh)]

@@ -8,14 +8,12 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, Self, cast
 
 from callboard.backends.forks import OnFork, notice_fork
-from callboard.control.stalls import read_stalls
+from callboard.control.health import read_queue_health
 from callboard.core.checks import seconds
 from callboard.core.errors import InvalidArgument, QueueError
-from callboard.core.leader.unroutable import unknown
-from callboard.core.monitoring.health import DEFAULT_THRESHOLDS, Alert, Thresholds, alerts, stats_of, wait_alerts
-from callboard.core.monitoring.stalls import STALL_S
-from callboard.core.monitoring.store_health import read_health
-from callboard.core.monitoring.waits import longest_wait_s, without_sleepers
+from callboard.core.monitoring.health import DEFAULT_THRESHOLDS, Thresholds, load_problems, stats_of
+from callboard.core.monitoring.problems import Alert, Problem
+from callboard.core.monitoring.waits import without_sleepers
 from callboard.core.scheduling.opening_hours import excused_of, openings
 from callboard.queue import Queue
 
@@ -29,15 +27,15 @@ _STOP_TIMEOUT_S: Final = 10.0
 
 
 class HealthChecker:
-    """A background thread that checks queues for stalls, failed jobs, backlog, jobs in processing and unroutable jobs.
+    """A background thread that checks queues for the problems of `Queue.health`, a backlog, and jobs in processing.
 
-    A queue that stays over a threshold alerts at every check. So does a store that does not answer, which is also
+    A problem that lasts alerts at every check. So does a store that does not answer, which is also
     logged (logger `callboard.healthcheck`). A `with` block starts and stops the checker.
 
     Args:
         queues: One `Queue`, several with distinct names, or a dict of names to queues.
-        on_alert: Called with the queue's name and an `Alert` (`kind`, `count`, `threshold`, `status`), on the checker's
-            thread or the one that calls `check_now`. Its exceptions are logged.
+        on_alert: Called with the queue's name and an `Alert`, on the checker's thread or the one that calls
+            `check_now`. Its exceptions are logged.
         interval: Seconds or a timedelta between checks. Defaults to 300 seconds.
         thresholds: The job counts above which to alert. Defaults to `Thresholds()`.
 
@@ -101,17 +99,12 @@ class HealthChecker:
         stores: list[object] = []
         for name, queue in self._queues.items():
             try:
-                found += [(name, alert) for alert in _stalls(queue)]
-                found += [(name, alert) for alert in (*_alerts(queue, self._thresholds), *_unknown(queue))]
-                if self._thresholds.wait_s is not None:
-                    waited_s = longest_wait_s(queue.store, queue.only)
-                    found += [(name, alert) for alert in wait_alerts(waited_s, self._thresholds)]
-                if queue.store not in stores:  # a store's alerts come once, with its first queue
-                    stores.append(queue.store)
-                    found += [
-                        (name, Alert(one.kind, one.value, one.threshold, one.status, one.text))
-                        for one in read_health(queue.store).warnings()
-                    ]
+                problems = read_queue_health(queue.store, queue.only, self._thresholds).problems
+                if queue.store in stores:  # what concerns all queues comes once, with a store's first one
+                    problems = tuple(one for one in problems if one.queues)
+                stores.append(queue.store)
+                problems = (*problems, *_load(queue, self._thresholds))
+                found += [(name, one.as_alert()) for one in problems if one.status != "healthy"]
             except QueueError as error:
                 _LOG.warning("queue %s can't be checked: %s", name, error)
                 found.append((name, Alert("unavailable", 0, 0, "critical", error.message)))
@@ -139,31 +132,18 @@ class HealthChecker:
             stop.wait(self._interval_s)
 
 
-def _alerts(queue: Queue, thresholds: Thresholds) -> tuple[Alert, ...]:
-    """Return a queue's threshold alerts. Jobs that sleep, or wait for other jobs or opening hours, are not backlog.
+def _load(queue: Queue, thresholds: Thresholds) -> list[Problem]:
+    """Judge a queue's load. Jobs that sleep, or wait for other jobs or opening hours, are not backlog.
 
     Sleeping jobs are slow to count, so they are counted only if there would be a backlog alert.
     """
-    store = queue.store
+    store, own = queue.store, tuple(queue.only or ())
     excused = excused_of(openings(store, queue.only))
     counts = [one._replace(ready=0, delayed=0) if one.queue in excused else one for one in store.job_counts(queue.only)]
-    found = alerts(stats_of(counts), thresholds)
-    if all(alert.kind != "backlog" for alert in found) or not any(one.delayed for one in counts):
+    found = list(load_problems(stats_of(counts), thresholds, own))
+    if all(one.kind != "backlog" for one in found) or not any(one.delayed for one in counts):
         return found
-    return alerts(stats_of(without_sleepers(store, counts, thresholds.pending or 0)), thresholds)
-
-
-def _stalls(queue: Queue) -> list[Alert]:
-    stalls = read_stalls(queue.store, queue.only)
-    return [Alert("stalled", one.seconds, round(STALL_S), "critical", str(one)) for one in stalls]
-
-
-def _unknown(queue: Queue) -> list[Alert]:
-    """Return an alert if the queue has jobs that no live node defines."""
-    unroutable = queue.store.unroutable_jobs()
-    stranded = unknown(unroutable, queue.store.sessions()) if unroutable.groups else ()
-    jobs = sum(group.jobs for group in stranded if queue.only is None or group.queue in queue.only)
-    return [Alert("unknown", jobs, 0, "warning")] if jobs else []
+    return list(load_problems(stats_of(without_sleepers(store, counts, thresholds.pending or 0)), thresholds, own))
 
 
 def _by_name(queues: Queue | Iterable[Queue] | Mapping[str, Queue]) -> dict[str, Queue]:

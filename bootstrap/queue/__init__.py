@@ -7,16 +7,7 @@ from typing import TYPE_CHECKING, Self
 from callboard.config.addresses import mask_url
 from callboard.control.failed import FailedList
 from callboard.core.checks import name_of
-from callboard.core.monitoring.health import (
-    DEFAULT_THRESHOLDS,
-    QueueHealth,
-    QueueStats,
-    Thresholds,
-    judge,
-    stats_of,
-    wait_alerts,
-    with_store,
-)
+from callboard.core.monitoring.health import DEFAULT_THRESHOLDS, QueueHealth, QueueStats, Thresholds, stats_of
 from callboard.queue.control import QueueControl
 from callboard.queue.messages import QueueMessages
 from callboard.queue.pushes import bound_job, template_of
@@ -156,9 +147,9 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
         return stats_of(self.store.job_counts(self.only))
 
     def health(self, thresholds: Thresholds | None = None) -> QueueHealth:
-        """Return the health (`healthy`, `warning` or `critical`), with the statistics that it is based on.
+        """Return the health (`healthy`, `warning` or `critical`), with the problems and counts that it is based on.
 
-        It is `critical` if a queue is stalled. Making sure of that takes two seconds.
+        The problems are those of `callboard status`. Making sure that a queue is stalled takes two seconds.
 
         Args:
             thresholds: The job counts and the wait to judge by. Defaults to `Thresholds()`.
@@ -166,17 +157,9 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
         Raises:
             StoreUnavailable: The store does not answer.
         """
-        from callboard.control.stalls import read_stalls  # noqa: PLC0415 - producers don't need it
-        from callboard.core.monitoring.store_health import read_health  # noqa: PLC0415 - likewise
-        from callboard.core.monitoring.waits import longest_wait_s  # noqa: PLC0415 - likewise
+        from callboard.control.health import read_queue_health  # noqa: PLC0415 - producers don't need it
 
-        thresholds = thresholds or DEFAULT_THRESHOLDS
-        stats, warnings = self.stats(), tuple(read_health(self.store).warnings())
-        waited_s = longest_wait_s(self.store, self.only) if stats.pending_jobs or stats.processing_jobs else 0.0
-        stalls = read_stalls(self.store, self.only)
-        is_stuck = bool(wait_alerts(waited_s, thresholds))
-        status = with_store(judge(stats, thresholds, stuck=is_stuck, stalled=bool(stalls)), warnings)
-        return QueueHealth(status, stats, warnings, waited_s, stalls)
+        return read_queue_health(self.store, self.only, thresholds or DEFAULT_THRESHOLDS)
 
     def close(self) -> None:
         """Close the store's connections, also for other queues on it; `connect` makes new ones."""

@@ -11,8 +11,8 @@ from callboard.core.execution.readiness import UnreadyPool
 from callboard.core.leader.stored_outliers import Outlier, read_outliers
 from callboard.core.leader.unroutable import missing, serves, takes
 from callboard.core.monitoring.attention import Stuck, held_up, stuck
-from callboard.core.monitoring.health import judge, stats_of, unserved, with_store
-from callboard.core.monitoring.overview import BEHIND_MS, Situation, Total, is_failing, summary
+from callboard.core.monitoring.health import stats_of, unserved
+from callboard.core.monitoring.overview import BEHIND_MS, Situation, Total, summary
 from callboard.core.monitoring.stall_reads import read_active_queues
 from callboard.core.monitoring.store_health import StoreWarning, read_health
 from callboard.core.monitoring.waiting import Stopped, Waits, earliest
@@ -21,17 +21,18 @@ from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import WaitingCount
 from callboard.core.scheduling.opening_hours import Opening, excused_of
 from callboard.reads.approvals import count_approvals
-from callboard.reads.backlogs import Backlog, read_backlogs, recent_history
+from callboard.reads.backlogs import Backlog, read_backlogs
 from callboard.reads.sleepers import count_sleepers
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.core.cluster.node_usage import NodeUsage
     from callboard.core.messages import NodeStatus
     from callboard.core.monitoring.health import QueueStats
-    from callboard.core.monitoring.health import Status as Health
     from callboard.core.monitoring.minutes import History
+    from callboard.core.monitoring.problems import Problem
+    from callboard.core.monitoring.problems import Status as Health
     from callboard.core.monitoring.stalls import Stall
     from callboard.core.ports import JobStore
     from callboard.core.records import (
@@ -238,9 +239,7 @@ class Status:
         store: The store's address, without its password.
         leader: The leader's name, or None between two terms.
         epoch: The store's number for the leader's term. It only grows.
-        health: "healthy", "warning" or "critical", by the number of failed jobs. "critical" if a queue is stalled,
-            or the store takes no pushes.
-            "warning" if no live node can run some jobs, live nodes have no leader, or opening hours can't be read.
+        health: "healthy", "warning" or "critical": that of the worst of `problems`.
         slots: The total slots of all live nodes.
         paused: The names of paused queues.
         jobs: Job counts of all queues together.
@@ -260,6 +259,7 @@ class Status:
             makes the health at least "warning".
         stalls: The queues whose due jobs have not started for 30 seconds, though they may and slots are idle. Each has
             `queue`, `seconds` and `cause`.
+        problems: All that needs attention, including the above. Each has `kind`, `status` and `message`.
     """
 
     store: str
@@ -282,6 +282,7 @@ class Status:
     outliers: tuple[Outlier, ...] = ()
     unready: tuple[UnreadyPool, ...] = ()
     stalls: tuple[Stall, ...] = ()
+    problems: tuple[Problem, ...] = ()
 
     def to_dict(self) -> dict[str, Any]:
         """Return the status as plain data, for JSON."""
@@ -299,13 +300,9 @@ def status_of(  # noqa: PLR0913 - one for each read
     waiting: Sequence[WaitingCount] = (),
     *,
     hours: Mapping[str, Opening] | None = None,
-    leaderless: bool = False,
     stalls: Sequence[Stall] = (),
 ) -> Status:
-    """Combine the store's data with the nodes' replies (`replies`, by boot id).
-
-    `leaderless` means that the cluster backend reports no leader, though the store may still name the last one.
-    """
+    """Combine the store's data with the nodes' replies (`replies`, by boot id). `with_problems` judges them."""
     nodes = tuple(
         _node(view, fence, replies.get(view.info.boot_id)) for view in sorted(sessions, key=lambda view: view.info.node)
     )
@@ -324,15 +321,7 @@ def status_of(  # noqa: PLR0913 - one for each read
         store=store,
         leader=leader,
         epoch=fence.epoch,
-        health=judge(
-            stats,
-            stuck=bool(unserved_jobs)
-            or any(not row.nodes for row in unknown)
-            or any(one.needs_attention for one in unready)
-            or (bool(nodes) and (leader is None or leaderless))
-            or any(one.unreadable for one in hours.values()),
-            stalled=bool(stalls),
-        ),
+        health="healthy",
         slots=sum(node.slots for node in nodes),
         paused=tuple(sorted(count.queue for count in counts if count.paused)),
         jobs=stats,
@@ -431,13 +420,7 @@ def with_warnings(status: Status, store: JobStore) -> Status:
     """Return the status with the store's warnings and the leader's outliers. Raises StoreUnavailable."""
     warnings = tuple(read_health(store).warnings())
     outliers = read_outliers(store, status.epoch, (node.session for node in status.nodes))
-    warns = any(one.ejected for one in outliers)
-    return replace(
-        status,
-        warnings=warnings,
-        outliers=outliers,
-        health=with_store("warning" if warns and status.health == "healthy" else status.health, warnings),
-    )
+    return replace(status, warnings=warnings, outliers=outliers)
 
 
 def with_backlogs(
@@ -447,12 +430,11 @@ def with_backlogs(
     history: History | None,
     running: Sequence[JobRecord] = (),
 ) -> Status:
-    """Return the status with its summary, and each queue's backlog, trend and slots. Raises StoreUnavailable.
+    """Return the status with each queue's backlog, trend and slots. Raises StoreUnavailable.
 
     `running` has the jobs that the store counts as running.
     """
     now_ms = store.store_now_ms()
-    history = (history or recent_history(store, now_ms)) if status.jobs.pending_jobs else None
     counted = [WaitingCount(one.queue, one.waiting, one.in_line) for one in status.queues if one.waiting or one.in_line]
     hours = {one.queue: one.hours for one in status.queues if one.hours}
     begun = {job.id for job in status.running}  # a node knows of a start before the store does
@@ -474,11 +456,15 @@ def with_backlogs(
             ordered={order.node: order.slots for order in desired if order.queue == queue.queue},
         )
 
-    queues = tuple(map(with_backlog, status.queues))
+    return _with_blocked(replace(status, queues=tuple(map(with_backlog, status.queues))), store, running, now_ms)
+
+
+def with_summary(status: Status, store: JobStore) -> Status:
+    """Return the result of `with_problems` with its summary, sleepers and approvals. Raises StoreUnavailable."""
+    queues, now_ms = status.queues, store.store_now_ms()
     at_least = sum(one.timed for one in queues) >= WAITING_MAX
     sleeping = count_sleepers(store, at_least=at_least) if any(one.delayed for one in queues) else 0
-    status = replace(status, queues=queues, approvals=count_approvals(store), sleeping=Total(sleeping, at_least))
-    status = _with_blocked(status, store, running, now_ms)
+    status = replace(status, approvals=count_approvals(store), sleeping=Total(sleeping, at_least))
     blocked = blocked_queues(status)
     others = [one for one in stuck_of(status) if one.kind != "step" and one.queue not in blocked]
     return replace(
@@ -490,7 +476,7 @@ def with_backlogs(
                 len(status.queues),
                 sum(one.waits.jobs for one in status.queues),
                 status.jobs.failed_jobs,
-                history is not None and is_failing(history),
+                [one.name for one in status.problems if one.kind == "failing"],
                 sorted(blocked),
                 [one.queue for one in queues_behind(status, now_ms)],
                 status.approvals,
@@ -502,6 +488,7 @@ def with_backlogs(
                 refused=sum(one.value for one in status.warnings if one.kind == "refused"),
                 stalled=[one.queue for one in status.stalls],
                 stuck=Total(sum(one.jobs or 1 for one in others), at_least=not all(one.jobs for one in others)),
+                cron=sum(one.count for one in status.problems if one.kind in {"cron_failed", "cron_skipped"}),
             )
         ),
     )
@@ -529,7 +516,19 @@ def stuck_of(status: Status) -> list[Stuck]:
     ]
     held = [found for one in status.queues for found in held_up(one.queue, one.waits, one.stopped)]
     paused = {one.queue: one.ready + one.delayed for one in status.queues if one.paused}
-    return stuck(paused, status.unserved, [*unknown, *unreadable_hours, *held])
+    return stuck(paused, status.unserved, [*unknown, *unreadable_hours, *held, *_without_slots(status)])
+
+
+def _without_slots(status: Status) -> Iterator[Stuck]:
+    """Yield the queues whose due jobs have nodes, but only drained ones or ones with 0 slots for them."""
+    pools = [(node, pool) for node in status.nodes for pool in node.pools]
+    served = {queue for _, pool in pools for queue in pool.queues}
+    with_slots = {queue for _, pool in pools if pool.slots for queue in pool.queues}
+    usable = {queue for node, pool in pools if pool.slots and not node.draining for queue in pool.queues}
+    for one in status.queues:
+        jobs = one.waits.due - one.waits.node.jobs
+        if jobs > 0 and one.queue in served and not (one.queue in usable or one.paused or one.closed):
+            yield Stuck("drained" if one.queue in with_slots else "no_slots", one.queue, jobs)
 
 
 def blocked_queues(status: Status) -> dict[str, Stuck]:

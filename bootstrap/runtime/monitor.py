@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import pykka
 
 from callboard.actors.framework.base import SUPERVISOR
-from callboard.control.stalls import read_stalls
+from callboard.control.health import read_status
 from callboard.core.errors import QueueError
 from callboard.core.execution.readiness import Readiness
 from callboard.core.messages import Hello
@@ -96,9 +96,9 @@ class Monitor(Listener):
     def _read_store(self) -> list[Metric]:
         """Read the cluster's metrics on the leader only, so that sums over nodes count them once.
 
-        Without a leader every node reports stalls, or none would when it matters most.
+        Without a leader every node reports the problems, or none would when it matters most.
         """
-        from callboard.runtime.metrics import of_cluster, of_stalls  # noqa: PLC0415 - an extra
+        from callboard.runtime.metrics import of_cluster, of_problems  # noqa: PLC0415 - an extra
 
         parts = self._parts
         if parts.epoch[0]:
@@ -107,7 +107,7 @@ class Monitor(Listener):
         with suppress(QueueError):  # without its cluster backend, no node leads
             if (term := parts.cluster.leader()) is not None and term.owner == owner != parts.info.boot_id:
                 return []
-        return [of_stalls(read_stalls(parts.store, keys=parts.keys))]
+        return list(of_problems(read_status(parts.store, parts.keys)))
 
     def has_leader(self) -> bool:
         """Return whether this or another node leads."""

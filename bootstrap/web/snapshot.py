@@ -115,7 +115,7 @@ def read_snapshot(client: Client, kept: Kept) -> Snapshot:
     store = client.store
     now_ms = store.store_now_ms()
     history, runs = kept.past.read(store, now_ms)
-    status = client.status(history)
+    status = client.status(history, runs)
     failed = sum(one.failed for one in store.counts()) if status.jobs.failed_jobs else 0
     return Snapshot(
         now_ms=now_ms,

@@ -66,6 +66,8 @@ def outlook(snapshot: Snapshot, queue: QueueView, reason: Stuck | None, at: Call
     if reason:
         return {
             "paused": "paused",
+            "drained": "its nodes are drained",
+            "no_slots": "it has 0 slots",
             "stopped": f"{reason.about} is stopped",
             "limit": f"{reason.about} lets none run",
         }.get(reason.kind, "no node serves it")

@@ -37,6 +37,7 @@ class Hooks:
     Attributes:
         around: Functions that take the job's context and return a context manager, sync or async.
         approval: Functions that take a job's context and an `Asked`, by the name of the job that they push.
+        alert: Functions that take an Alert.
         around_push: Functions that take a Push and return a context manager.
         around_step: Internal, for tracing: the same for a step's name, attempt, and a function that gives its details.
         node_stopping: Internal, for Celery's signals: called in the fork server when its node begins to stop.
@@ -51,6 +52,7 @@ class Hooks:
         self.child_stop: list[ChildHook] = []
         self.around: list[Callable[..., Any]] = []
         self.approval: dict[str, Callable[..., None]] = {}
+        self.alert: list[Callable[[Any], Any]] = []
         self.around_push: list[Callable[[Push], AbstractContextManager[Any]]] = []
         self.around_step: list[Callable[[str, int, Callable[[], Any]], AbstractContextManager[Any]]] = []
 
@@ -199,6 +201,30 @@ def _register_child_hook(
 def hooks_for(registered: Sequence[ChildHook], queues: Sequence[str] | None) -> list[Callable[[], Any]]:
     """Return the hooks that a pool with these queues runs. None stands for every queue."""
     return [hook.function for hook in registered if queues is None or not hook.queues or set(hook.queues) & set(queues)]
+
+
+def on_alert(function: Hook) -> Hook:
+    """Register a function to call once when a problem of the cluster begins, and once when it ends.
+
+    One node calls it, in a separate process that only imports the app. So it is also called while no job can start, or
+    the store is down. If it raises or hangs, the event `node.alert_hook_failed` reports that, and it is not repeated.
+
+    Args:
+        function: A function that takes the `Alert`, sync or async.
+
+    Returns:
+        The function, unchanged.
+
+    Raises:
+        InvalidArgument: `function` is not callable.
+
+    Example:
+        >>> @callboard.on_alert
+        ... def tell(alert: callboard.Alert) -> None:
+        ...     print(alert.message)
+    """
+    hooks.alert.append(_checked(function, "on_alert"))
+    return function
 
 
 def around_job(function: Hook) -> Hook:

@@ -50,6 +50,8 @@ APPROVAL: Final = "approval"
 """See `core/durable/approvals.py`."""
 CAUSES: Final = "causes"
 """See `core/monitoring/stored_causes.py`."""
+ALERTS: Final = "alerts"
+"""See `core/monitoring/alerts.py`."""
 SAGA: Final = "saga"
 UNDO: Final = "undo"
 """See `core/durable/sagas.py`."""
@@ -93,6 +95,7 @@ OF_USERS: Final = (
     EVENT,
     DATA,
     CAUSES,
+    ALERTS,
     UNDO,
     STATE,
     MAIL,
@@ -157,6 +160,7 @@ KINDS: Final = {
     "minute": Kind(Owner.CLUSTER, End.REPLACED),
     "period": Kind(Owner.CLUSTER, End.REPLACED),
     CAUSES: Kind(Owner.CLUSTER, End.REPLACED),
+    ALERTS: Kind(Owner.CLUSTER, End.REPLACED),
     "runs": Kind(Owner.NODE, End.AGE, _HOUR_MS),
     "outliers": Kind(Owner.CLUSTER, End.REPLACED),
     "census": Kind(Owner.CLUSTER, End.AGE, _HOUR_MS),

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.config import queue_flag
+from callboard.core.monitoring.problems import Problem
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
+    from callboard.core.monitoring.problems import Kind, Status
     from callboard.core.monitoring.waiting import Stopped, Waits
 
 BURST_JOBS: Final = 10
@@ -19,20 +23,32 @@ REMEDIES: Final = {
     "unknown_job": "no node knows this job: start one whose app defines it",
     "no_key": "no node has the payload key that they are encrypted with",
     "not_sealed": "all nodes take only encrypted jobs, and these are not",
-    "unserved": "no node serves this queue: start one that does",
+    "drained": "the nodes that serve it are drained: `callboard drain NODE --off` gives one jobs again",
+    "no_slots": "it has 0 slots: `callboard scale` gives it some",
     "stopped": "it is stopped until somebody starts it",
     "limit": "its limit is 0, so none of them starts",
     "step": "one before them failed: retry it, or cancel the workflow",
-    "hours": "it is closed, as its opening hours can't be read: set them again with `callboard limit`",
 }
+_STATUSES: Final[Mapping[Kind, Status]] = {
+    "unserved": "warning",
+    "drained": "warning",
+    "no_slots": "warning",
+    "hours": "warning",
+    "paused": "healthy",
+    "stopped": "healthy",
+    "limit": "healthy",
+    "step": "healthy",
+}
+"""The health that each kind causes. Those that are missing here are jobs that no node can run."""
 
 
 class Stuck(NamedTuple):
     """Jobs that are blocked until an operator acts.
 
     Attributes:
-        kind: paused, unserved, hours (unreadable), stopped or limit (their key), step (one failed); or what the nodes
-            lack: unknown_job, no_key, not_sealed, or a description of the function that their arguments need.
+        kind: paused, unserved, drained, no_slots, hours (unreadable), stopped or limit (their key), step (one failed);
+            or what the nodes lack: unknown_job, no_key, not_sealed, or a description of the function that their
+            arguments need.
         jobs: Their number, or 0 if unknown.
         name: The job name, if the problem concerns only that one; otherwise empty.
         about: The key, or the workflow whose step failed.
@@ -62,7 +78,17 @@ class Stuck(NamedTuple):
         """The problem's extent or remedy."""
         if self.kind == "paused":
             return jobs_wait(self.jobs)
+        if self.kind == "hours":
+            return f"its opening hours can't be read: set them again with `callboard limit {self.queue} --open HOURS`"
+        if self.kind == "unserved":
+            return f"no node serves this queue: start one with {queue_flag(self.queue)}"
         return REMEDIES.get(self.kind) or f"no node has {self.kind}: start one with such code, or cancel them"
+
+    def as_problem(self) -> Problem:
+        """Return it as an item of the list of problems."""
+        kind: Kind = next((one for one in _STATUSES if one == self.kind), "unknown")
+        text = f"{self.what}: {self.text}"
+        return Problem(kind, _STATUSES.get(kind, "warning"), text, (self.queue,), self.name, self.about, self.jobs)
 
 
 def jobs_wait(jobs: int, *, at_least: bool = False) -> str:

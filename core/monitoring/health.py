@@ -1,20 +1,21 @@
-"""Queue health: a status and alerts, computed from counts and thresholds."""
+"""Queue health: its counts, and the problems that thresholds on them define."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, Literal, get_args
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import InvalidArgument
+from callboard.core.monitoring.problems import Problem
+from callboard.core.text.printable import count, elapsed
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping
 
+    from callboard.core.monitoring.problems import Status
     from callboard.core.monitoring.stalls import Stall
     from callboard.core.monitoring.store_health import StoreWarning
     from callboard.core.records import QueueCounts, WaitingCount
-
-Status = Literal["healthy", "warning", "critical"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,13 +42,13 @@ class QueueHealth:
     """A queue's health, and the counts on which it is based.
 
     Attributes:
-        status: "healthy", "warning" or "critical". It depends on stalls and on the number of failed jobs, and on
-            other waits only if `Thresholds.wait_s` is set.
+        status: "healthy", "warning" or "critical": that of the worst of `problems`.
         stats: The queue's job counts.
         warnings: Problems of the store, each with `kind`, `text` and the least `status` that it causes.
         longest_wait_s: How long the oldest due job has waited to start: for a slot, for a limit, or on a node.
         stalls: The queues whose due jobs have not started for 30 seconds, though they may and slots are idle. Each has
             `queue`, `seconds` and `cause`. They make the status "critical".
+        problems: What is wrong with these queues, their nodes or the store. Each has `kind`, `status` and `message`.
     """
 
     status: Status
@@ -55,6 +56,7 @@ class QueueHealth:
     warnings: tuple[StoreWarning, ...] = ()
     longest_wait_s: float = field(default=0.0, compare=False)
     stalls: tuple[Stall, ...] = ()
+    problems: tuple[Problem, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,42 +90,6 @@ class Thresholds:
         warning, critical = self.failed_warning, self.failed_critical
         if warning is not None and critical is not None and critical < warning:
             raise InvalidArgument("threshold failed_critical must not be below failed_warning")
-
-
-@dataclass(frozen=True, slots=True)
-class Alert:
-    """A threshold that a queue exceeds.
-
-    Attributes:
-        kind: "stalled", "failed", "backlog", "processing", "waiting" for a long wait, or "unknown" for jobs that no
-            live node defines or can decrypt. For its store: "unavailable" if it does not answer, "snapshot",
-            "pruning", "connections", "memory", "refused", "held_key" or "durability".
-        count: The number of jobs, the seconds of the stall or the longest wait, or the store's measured value.
-        threshold: The exceeded threshold.
-        status: "warning" or "critical".
-        text: The cause and remedy of a stall, or of a store's alert.
-    """
-
-    kind: Literal[
-        "failed",
-        "backlog",
-        "processing",
-        "unknown",
-        "snapshot",
-        "pruning",
-        "connections",
-        "memory",
-        "refused",
-        "held_key",
-        "durability",
-        "waiting",
-        "stalled",
-        "unavailable",
-    ]
-    count: int
-    threshold: int
-    status: Status
-    text: str = ""
 
 
 DEFAULT_THRESHOLDS: Final = Thresholds()
@@ -168,43 +134,28 @@ def stats_of(counts: Iterable[QueueCounts]) -> QueueStats:
     return QueueStats(pending + processing + failed + completed, pending, processing, failed, completed)
 
 
-def judge(
-    stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS, *, stuck: bool = False, stalled: bool = False
-) -> Status:
-    """Return the status by stalls and the number of failed jobs. The backlog is ignored, as a large one may be normal.
-
-    With `stuck` (jobs wait that no live node can run), the status is at least `warning`.
-    """
-    if stalled:
-        return "critical"
-    for alert in alerts(stats, thresholds):
-        if alert.kind == "failed":
-            return alert.status
-    return "warning" if stuck else "healthy"
+def failed_problems(stats: QueueStats, thresholds: Thresholds, queues: tuple[str, ...] = ()) -> Iterator[Problem]:
+    """Yield a problem if too many failed jobs are stored."""
+    levels: dict[Status, int | None] = {"critical": thresholds.failed_critical, "warning": thresholds.failed_warning}
+    for status, threshold in levels.items():
+        if threshold is not None and stats.failed_jobs > threshold:
+            text = f"over {count(threshold, 'job')} failed: `callboard failed` lists them, to be retried or forgotten"
+            yield Problem("failed", status, text, queues, count=stats.failed_jobs, threshold=threshold)
+            return
 
 
-def with_store(status: Status, warnings: Iterable[StoreWarning]) -> Status:
-    """Return the worst of a status and those of the store's warnings."""
-    found: list[Status] = [status, *(one.status for one in warnings)]
-    return max(found, key=get_args(Status).index)
+def wait_problems(longest_wait_s: float, thresholds: Thresholds, queues: tuple[str, ...] = ()) -> Iterator[Problem]:
+    """Yield a problem if the longest wait exceeds its threshold."""
+    if thresholds.wait_s is not None and longest_wait_s > thresholds.wait_s:
+        text = f"a due job has waited for {elapsed(round(longest_wait_s * 1000))}"
+        yield Problem("waiting", "warning", text, queues, count=round(longest_wait_s), threshold=thresholds.wait_s)
 
 
-def wait_alerts(longest_wait_s: float, thresholds: Thresholds) -> tuple[Alert, ...]:
-    """Return an alert if the longest wait exceeds its threshold."""
-    if thresholds.wait_s is None or longest_wait_s <= thresholds.wait_s:
-        return ()
-    return (Alert("waiting", round(longest_wait_s), thresholds.wait_s, "warning"),)
-
-
-def alerts(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS) -> tuple[Alert, ...]:
-    """Return a HealthChecker's alerts: at most one each for failed jobs, backlog and processing."""
-    found: list[Alert] = []
-    if thresholds.failed_critical is not None and stats.failed_jobs > thresholds.failed_critical:
-        found.append(Alert("failed", stats.failed_jobs, thresholds.failed_critical, "critical"))
-    elif thresholds.failed_warning is not None and stats.failed_jobs > thresholds.failed_warning:
-        found.append(Alert("failed", stats.failed_jobs, thresholds.failed_warning, "warning"))
+def load_problems(stats: QueueStats, thresholds: Thresholds, queues: tuple[str, ...] = ()) -> Iterator[Problem]:
+    """Yield a HealthChecker's problems of backlog and running jobs. They may be normal, so no health has them."""
     if thresholds.pending is not None and stats.pending_jobs > thresholds.pending:
-        found.append(Alert("backlog", stats.pending_jobs, thresholds.pending, "warning"))
+        text = f"the backlog is {count(stats.pending_jobs, 'job')}"
+        yield Problem("backlog", "warning", text, queues, count=stats.pending_jobs, threshold=thresholds.pending)
     if thresholds.processing is not None and stats.processing_jobs > thresholds.processing:
-        found.append(Alert("processing", stats.processing_jobs, thresholds.processing, "warning"))
-    return tuple(found)
+        jobs, text = stats.processing_jobs, f"nodes hold {count(stats.processing_jobs, 'job')}"
+        yield Problem("processing", "warning", text, queues, count=jobs, threshold=thresholds.processing)

@@ -5,12 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.monitoring.attention import BURST_MINUTES, jobs_wait
+from callboard.core.monitoring.attention import jobs_wait
+from callboard.core.text.printable import count
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-
-    from callboard.core.monitoring.minutes import History
 
 BEHIND_MS: Final = 60_000
 """A queue is behind if a job has waited longer than this for a slot or a limit."""
@@ -36,7 +35,8 @@ class Situation(NamedTuple):
     """The facts that the sentence is made of.
 
     Attributes:
-        failing: Most recent runs have failed, though their jobs may have attempts left.
+        failing: The job types of which most recent runs have failed, though the jobs may have attempts left.
+        cron: The number of cron entries whose last run failed or was skipped.
         stalled: The queues whose due jobs do not start, though they may.
         blocked: The queues in which no job starts until an operator acts.
         stuck: The jobs that wait for an operator in other queues.
@@ -48,7 +48,7 @@ class Situation(NamedTuple):
     queues: int
     waiting: int = 0
     failed: int = 0
-    failing: bool = False
+    failing: Sequence[str] = ()
     blocked: Sequence[str] = ()
     behind: Sequence[str] = ()
     approvals: Total = Total()
@@ -60,6 +60,7 @@ class Situation(NamedTuple):
     stalled: Sequence[str] = ()
     stuck: Total = Total()
     held_keys: int = 0
+    cron: int = 0
 
 
 def summary(now: Situation) -> str:
@@ -74,7 +75,8 @@ def summary(now: Situation) -> str:
             (now.held_keys, f"{now.held_keys:,} serial {'key is' if now.held_keys == 1 else 'keys are'} held"),
             (now.failed, f"{now.failed:,} {'job has' if now.failed == 1 else 'jobs have'} failed"),
             (now.waiting and not is_led, jobs_wait(now.waiting)),
-            (now.failing and is_led, "Most recent runs failed"),
+            (now.failing and is_led, _keep_failing(now.failing)),
+            (now.cron, f"{count(now.cron, 'cron run')} did not complete"),
             (now.unready, f"{now.unready:,} {'node lacks' if now.unready == 1 else 'nodes lack'} worker processes"),
             (now.ejected, f"{now.ejected:,} {'node is' if now.ejected == 1 else 'nodes are'} ejected"),
             (now.store_warnings, "The store needs attention"),
@@ -89,8 +91,7 @@ def summary(now: Situation) -> str:
         keeps_up = "No queue is behind." if now.long_waits else "All queues keep up."
         return keeps_up if now.queues else "There are no jobs yet."
     later = (
-        text.lower() if text.startswith(("Most recent ", "The store ", "A refused ", "Refused jobs ")) else text
-        for text in clauses[1:]
+        text.lower() if text.startswith(("The store ", "A refused ", "Refused jobs ")) else text for text in clauses[1:]
     )
     *first, last = [clauses[0], *later][:_CLAUSES_MAX]
     return f"{', '.join(first)}, and {last}." if first else f"{last}."
@@ -100,10 +101,5 @@ def _queues_are(names: Sequence[str]) -> str:
     return f"{names[0]} is" if len(names) == 1 else f"{len(names):,} queues are"
 
 
-def is_failing(history: History) -> bool:
-    """Return True if more runs failed than completed in the last minutes, and some are to be retried."""
-    completed, failed, retried = (
-        sum(sum(getattr(line, outcome)[-BURST_MINUTES:]) for line in history.queues.values())
-        for outcome in ("completed", "failed", "retried")
-    )
-    return retried > 0 and failed + retried > completed
+def _keep_failing(names: Sequence[str]) -> str:
+    return f"{names[0]} keeps failing" if len(names) == 1 else f"{len(names):,} job types keep failing"

@@ -70,7 +70,7 @@ def read_facts(
     candidates = [
         *_in_lists(store, [one for one in counts if one.queue in served], now_ms),
         *(DueJob(job.queue, job.id, job.assigned_ms, "node", job.node or "") for job in unstarted if job.assigned_ms),
-        *_not_pushed(store, bounded={one.queue for one in counts if one.max_depth is not None}),
+        *_not_pushed(store, full={one.queue for one in counts if _is_full(one)}),
     ]
     due = _allowed(store, [job for job in candidates if job.queue in served and is_overdue(job.since_ms, now_ms)])
     if not due:
@@ -134,7 +134,11 @@ def _in_lists(store: JobStore, counts: Sequence[QueueCounts], now_ms: int) -> It
                 yield DueJob(queue, "", wait.since_ms, "slot")
 
 
-def _not_pushed(store: JobStore, bounded: Collection[str]) -> Iterator[DueJob]:
+def _is_full(counts: QueueCounts) -> bool:
+    return counts.max_depth is not None and counts.ready + counts.delayed >= counts.max_depth
+
+
+def _not_pushed(store: JobStore, full: Collection[str]) -> Iterator[DueJob]:
     """Yield the jobs that the leader pushes: debounced ones, and cron ticks. A full queue may put them off."""
     found = [DueJob(queue, "", due_ms, "leader") for queue, due_ms in debounce.due_times(store, _JOBS_MAX)]
     for row in upcoming_schedules(store, _JOBS_MAX).rows:
@@ -142,7 +146,7 @@ def _not_pushed(store: JobStore, bounded: Collection[str]) -> Iterator[DueJob]:
             tick_ms = None if row.paused else next_after(parse(row.cron, row.timezone), row.last_tick_ms)
             if tick_ms is not None and not row.unreadable:
                 found.append(DueJob(row.job.queue, row.name, tick_ms, "leader"))
-    return (job for job in found if job.queue not in bounded)
+    return (job for job in found if job.queue not in full)
 
 
 def _allowed(store: JobStore, jobs: Sequence[DueJob]) -> list[DueJob]:

@@ -73,10 +73,21 @@ def series_of(
 
 
 def failing_names(minutes: Mapping[int, MinuteRuns], last: int) -> dict[str, Runs]:
-    """Return the job names of which most runs failed in the minutes up to `last`, those with most failures first."""
-    recent = (minutes[minute] for minute in range(last - BURST_MINUTES + 1, last + 1) if minute in minutes)
-    by_name = grouped((name, runs) for one in recent for (_, name), runs in one.jobs.items() if name != OTHERS)
-    failing = [(name, runs) for name, runs in by_name.items() if runs.raised >= max(FAILED_MIN, runs.completed + 1)]
+    """Return the job names of which most runs failed in the minutes up to `last`, those with most failures first.
+
+    A name is left out if nearly all runs of its latest minute completed, since it works again.
+    """
+    recent = [
+        grouped((name, runs) for (_, name), runs in minutes[minute].jobs.items() if name != OTHERS and runs.ended)
+        for minute in range(last - BURST_MINUTES + 1, last + 1)
+        if minute in minutes
+    ]
+    latest = {name: runs for one in recent for name, runs in one.items()}
+    failing = [
+        (name, runs)
+        for name, runs in grouped(row for one in recent for row in one.items()).items()
+        if runs.raised >= max(FAILED_MIN, runs.completed + 1) and latest[name].failed_share >= SHARE_MIN
+    ]
     return dict(sorted(failing, key=lambda one: -one[1].raised))
 
 

@@ -32,7 +32,6 @@ from callboard.core.monitoring.waiting import (
     Wait,
     Waits,
     asked_ms,
-    earliest,
     is_cut,
     short_of_slots,
     waits_of,
@@ -325,17 +324,6 @@ def _sample(store: JobStore, total: int, ahead_s: float = 0.0) -> Sample:
         return read_sample(store, store.read_wait_lists([], lengths_of=FOR_ADMISSION).lengths if total else {}, ahead_s)
     wait_lists, _ = _probed(store, ())
     return read_sample(store, _lengths_at_least(store, wait_lists), ahead_s)._replace(is_cut=True)
-
-
-def longest_wait_s(store: JobStore, queues: Collection[str] | None) -> float:
-    """Return how long the oldest due job of these queues, or of all, has waited to start. Raises StoreUnavailable."""
-    now_ms = store.store_now_ms()
-    since_ms = earliest(
-        waits.due_since_ms
-        for queue, waits in all_waits(store, store.job_counts(), now_ms).items()
-        if queues is None or queue in queues
-    )
-    return 0.0 if since_ms is None else max(0, now_ms - since_ms) / 1000
 
 
 def _add_lost_times(store: JobStore, heads: Mapping[str, list[Waiter]], now_ms: int) -> None:

@@ -57,6 +57,7 @@ class HostBase:
         self.clock = clock
         self.io_loop = IoLoop("callboard-executors", clock)
         self.up = False
+        self.has_alert_hooks = False
         self.start_error = ""
         self._tail: list[str] = []
         self.fork_server_pid = 0

@@ -17,6 +17,7 @@ from callboard.backends.interpreter.process_state import surroundings
 from callboard.backends.interpreter.skipped_decorators import refuse_skipped_decorators
 from callboard.backends.interpreter.thread_interrupt import watch_sleep
 from callboard.core.definitions.annotations import has_own_type
+from callboard.core.definitions.hooks import hooks
 from callboard.core.registry import registry
 from callboard.core.workflows.event_job import event_job
 
@@ -46,6 +47,7 @@ class PreparedApp(NamedTuple):
     warnings: list[str]
     unmarked_hooks: dict[str, list[str]]
     """See `NodeStart.unmarked`."""
+    has_alert_hooks: bool
 
 
 def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> PreparedApp:
@@ -78,4 +80,4 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     event_job()  # after the specs, as it is not one of the app's jobs
     if any(has_own_type(kind) for spec in specs for kind in spec.types.values()):
         import_module("callboard.core.definitions.typed_values")  # else each process does, in its first job's time
-    return PreparedApp([asdict(spec) for spec in specs], warnings, unmarked_hooks)
+    return PreparedApp([asdict(spec) for spec in specs], warnings, unmarked_hooks, bool(hooks.alert))

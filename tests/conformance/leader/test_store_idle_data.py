@@ -26,7 +26,7 @@ from callboard.core.monitoring import waits
 from callboard.core.records import JobState, KeyLimit
 from callboard.core.tags import TAGGED
 from callboard.core.workflows.stored_plans import CHECKS_MAX, read_feed
-from callboard.reads.status import status_of, with_backlogs
+from callboard.reads.status import status_of, with_backlogs, with_summary
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -207,7 +207,7 @@ def test_status_reads_few_sleepers_if_it_cannot_count_all(rig: Rig, monkeypatch,
     cluster.queue.push_many([wait.bind() for _ in range(4)])
     cluster.work()
     status = status_of("", store.fence(), (), store.counts(), (), {}, store.unroutable_jobs())
-    assert str(with_backlogs(status, store, store.counts(), None).sleeping) == shown
+    assert str(with_summary(with_backlogs(status, store, store.counts(), None), store).sleeping) == shown
 
 
 @pytest.mark.ci

@@ -62,7 +62,7 @@ def test_a_waiting_queue_that_no_node_serves_is_a_warning(place, node):
     place.push("send_email", "--arg", "to=x", "--queue", "reports", "--in", "600")
     head, warning, *_ = place.ok("status").splitlines()
     assert head.startswith("sqlite:///callboard.db  warning  leader n1")
-    assert warning == "warning: no node serves queue reports, where 1 job waits (--queue reports)"
+    assert warning == "warning: 1 job waits in reports: no node serves this queue: start one with --queue reports"
     shown = place.run("status", "--json").json
     assert (shown["health"], shown["unserved"]) == ("warning", {"reports": 1})
 

@@ -10,9 +10,8 @@ from types import SimpleNamespace
 import pytest
 
 import callboard
-from callboard import HealthChecker, Thresholds, testing
+from callboard import Alert, HealthChecker, Thresholds, testing
 from callboard.core.errors import InvalidArgument
-from callboard.core.monitoring.health import Alert
 from callboard.core.records import NewJob
 
 WAIT_S = 20.0

@@ -101,4 +101,3 @@ def test_a_node_that_runs_one_job_alone_says_so():
 
 def test_a_job_that_others_have_joined_holds_nobody_up():
     assert [node.isolating for node in alone(2, 3).nodes] == [False]
-    assert alone(2, 3).health == "healthy"

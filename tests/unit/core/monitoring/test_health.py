@@ -5,7 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.monitoring.health import QueueStats, Thresholds, alerts, judge, stats_of
+from callboard.core.monitoring.health import QueueStats, Thresholds, failed_problems, load_problems, stats_of
+from callboard.core.monitoring.problems import health_of
 from callboard.core.records import QueueCounts
 
 
@@ -13,16 +14,19 @@ def stats(failed=0, pending=0, processing=0):
     return QueueStats(failed + pending + processing, pending, processing, failed, 0)
 
 
+def judge(counts, *limits):
+    return health_of(failed_problems(counts, Thresholds(*limits)))
+
+
+def alerts(counts, *limits):
+    return (*failed_problems(counts, Thresholds(*limits)), *load_problems(counts, Thresholds(*limits)))
+
+
 @pytest.mark.parametrize(
     ("failed", "status"), [(0, "healthy"), (100, "healthy"), (101, "warning"), (1_000, "warning"), (1_001, "critical")]
 )
 def test_more_than_a_hundred_failed_is_a_warning_more_than_a_thousand_critical(failed, status):
     assert judge(stats(failed)) == status
-
-
-def test_jobs_that_no_node_can_run_are_a_warning_at_least():
-    assert judge(stats(), stuck=True) == "warning"
-    assert judge(stats(1_001), stuck=True) == "critical"
 
 
 def test_backlog_raises_an_alert_but_keeps_the_status():
@@ -36,12 +40,12 @@ def test_backlog_raises_an_alert_but_keeps_the_status():
 
 
 def test_thresholds_can_be_set_and_turned_off():
-    assert judge(stats(6), Thresholds(5, 10)) == "warning"
-    assert judge(stats(11), Thresholds(5, 10)) == "critical"
-    assert judge(stats(11), Thresholds(None, 10)) == "critical"
-    assert judge(stats(11), Thresholds(5, None)) == "warning"
-    assert alerts(stats(10**6, 10**6, 10**6), Thresholds(None, None, None, None)) == ()
-    assert judge(stats(1), Thresholds(0, 0)) == "critical"
+    assert judge(stats(6), 5, 10) == "warning"
+    assert judge(stats(11), 5, 10) == "critical"
+    assert judge(stats(11), None, 10) == "critical"
+    assert judge(stats(11), 5, None) == "warning"
+    assert alerts(stats(10**6, 10**6, 10**6), None, None, None, None) == ()
+    assert judge(stats(1), 0, 0) == "critical"
 
 
 @pytest.mark.parametrize(
