@@ -235,11 +235,11 @@ def _defer_push(
     holders, marks = dict[str, str](), list[Mark]()
     for job_id, key in keys.items():
         if taken.setdefault(key, job_id) == job_id:
-            marks += ("key", key), ("holder", f"{job_id} {key}")
+            marks.extend((("key", key), ("holder", f"{job_id} {key}")))
         else:
             holders[job_id] = taken[key]
     if kept := [job for job in jobs if flow_of(job.id) not in holders] if holders else jobs:
-        marks += [("pushed", job_id) for job_id in ids_in(kept)]
+        marks.extend(("pushed", job_id) for job_id in ids_in(kept))
         transaction.defer(partial(write, kept), marks)
     return holders
 
