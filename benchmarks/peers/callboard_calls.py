@@ -20,7 +20,7 @@ async def _echo(n: int) -> int:
     return n
 
 
-@callboard.job(strict=True)
+@callboard.job
 async def _increments(n: int) -> int:
     job = callboard.current_job()
     for at in range(STEPS):
@@ -35,12 +35,12 @@ async def _add(key: str) -> int:  # noqa: ARG001 - for the serial key
     return total
 
 
-@callboard.job(strict=True)
+@callboard.job
 async def _parent(n: int) -> int:
     return await callboard.current_job().arun("echo", _echo.bind(n))
 
 
-@callboard.job(strict=True)
+@callboard.job
 async def _fanout(numbers: list[int]) -> list[int]:
     job = callboard.current_job()
     return await asyncio.gather(*(job.arun(f"echo {n}", _echo.bind(n)) for n in numbers))

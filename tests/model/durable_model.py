@@ -100,6 +100,13 @@ class Record:
     def has_bound_children(self):
         return any(child.bound and not child.is_released for child in self.children.values())
 
+    @property
+    def has_work_at_stake(self):
+        bound = [child for child in self.children.values() if child.bound and not child.is_released]
+        return bool(self.compensations) or any(
+            child.state == "live" or (child.state == "completed" and child.has_work_at_stake) for child in bound
+        )
+
     def stops(self, child):  # E2
         return child.bound or bool(self.compensations)
 
@@ -337,7 +344,8 @@ class Model:
                 job.attempt += 1
             if outcome == "permanent" or job.attempts >= JOB_ATTEMPTS:
                 job.state = "failed"
-                may_be_held = job.code.compensate_on or job.compensations or job.has_bound_children
+                is_killed = outcome in ("crash", "timeout") or run.stop
+                may_be_held = job.code.compensate_on or job.has_work_at_stake or (is_killed and job.has_bound_children)
                 is_unnamed = may_be_held and run.error_class != (job.code.compensate_on or "PermanentError")  # E10
                 if ((outcome == "permanent" and run.refused) or is_unnamed) and not job.undone:
                     self.await_operator(job)

@@ -307,6 +307,70 @@ def test_a_child_without_anything_to_undo_fails_into_its_parent_s_fallback(days,
     assert log_after_work(days) == ["undo child"] * (child is careless) + ["fallback"]
 
 
+@callboard.job(name="named.quote")
+def quote(after_s=0, is_booked=False):
+    if is_booked:
+        current_job().compensate("undo", note.bind("undo quote"))
+    current_job().sleep("think", after_s)
+
+
+@callboard.job(name="named.broker")
+def broker():
+    current_job().run("quote", quote.bind(is_booked=True), parent_close_policy="cancel")
+
+
+RACES = {
+    "timeout": {},
+    "plain winner": {"fast": quote.bind()},
+    "failed choice": {"fast": label.bind()},
+    "booked winner": {"fast": quote.bind(is_booked=True)},
+    "winner's booked child": {"fast": broker.bind()},
+}
+
+
+@callboard.job(name="named.racing", max_attempts=1)
+def racing(race):
+    current_job().wait_first("quote", {"slow": quote.bind(DAY_S), **RACES[race]}, timeout=25)
+    raise TimeoutError
+
+
+@callboard.job(name="named.shopper")
+def shopper(race):
+    try:
+        current_job().run("racing", racing.bind(race), serial="shop")
+    except callboard.JobFailed:
+        current_job().run("fallback", note.bind("fallback"), serial="shop")
+
+
+@pytest.mark.parametrize("race", ["timeout", "plain winner", "failed choice"])
+def test_a_race_that_has_left_nothing_to_undo_holds_neither_the_parent_nor_the_key(days, race):
+    FAULTS["grandchild"] = NameError()
+    asleep(days, shopper.bind(race))
+    assert (log_after_work(days), refused_among(days.rig.store, None)) == (["fallback"], set())
+
+
+@pytest.mark.parametrize("race", ["booked winner", "winner's booked child"])
+def test_a_bug_does_not_undo_the_winner_of_a_race(days, race):
+    job_id = asleep(days, racing.bind(race))
+    assert (log_after_work(days), refused_among(days.rig.store, None)) == ([], {job_id})
+    days.queue.cancel(job_id)
+    assert log_after_work(days) == ["undo quote"]
+
+
+def test_a_bug_does_not_cancel_a_bound_child(days):
+    @callboard.job(name="named.binding", max_attempts=1)
+    def binding():
+        reach("top")
+        current_job().wait_first("quote", {"slow": quote.bind(9 * DAY_S)}, timeout=10)
+        current_job().step("ship", LOG.append, "ship")
+
+    job_id = asleep(days, binding.bind())
+    FAULTS["top"] = NameError()
+    log_after_work(days)
+    assert [job.state for job in days.queue.jobs(name="named.quote")] == ["delayed"]
+    assert_waits_and_then_ships(days, job_id)
+
+
 @pytest.mark.usefixtures("default")
 def test_a_saga_of_version_1_is_held_after_a_bug_above_its_first_step(days):
     with pytest.MonkeyPatch.context() as patch:
