@@ -13,7 +13,7 @@ from callboard.actors.leader.tasks import run_tasks
 from callboard.core import tags
 from callboard.core.celery_broker.results import sweep_results
 from callboard.core.durable import approvals
-from callboard.core.durable.refusals import refused_among
+from callboard.core.durable.refusals import ASK_NEXT_SAGA, decided_until_ms, refused_among
 from callboard.core.durable.state_expiry import ASK_CURSOR, expire_states
 from callboard.core.errors import QueueError, in_words
 from callboard.core.execution.file_owners import renew_marker
@@ -196,10 +196,10 @@ class Pruner:
     def prune(self, epoch: Epoch) -> float:
         """Run each task once, and return the seconds until the next is due. Raises like `LeaderStore.prune`."""
         found = self._parts.store.read_entries(
-            [ASK_RULES, ASK_LAG, ASK_CURSOR, tags.ASK_FIRST, ASK_REFUSED, ASK_HELD_KEYS]
+            [ASK_RULES, ASK_LAG, ASK_CURSOR, tags.ASK_FIRST, ASK_REFUSED, ASK_HELD_KEYS, ASK_NEXT_SAGA]
         )
-        rules, lag, cursor, first_tags, refused, held_keys = found.entries
-        self._spare([*refused, *held_keys], found.now_ms)
+        rules, lag, cursor, first_tags, refused, held_keys, next_saga = found.entries
+        self._spare([*refused, *held_keys], decided_until_ms(next_saga, found.now_ms))
         self._scan.settings = settings_in(rules)
         now = _Pass(epoch, found.now_ms, self._scan.settings.shortest_s, lag, cursor, first_tags, refused, held_keys)
         return min(self._parts.config.prune_s, now.retention_s / 2, run_tasks(self, ("Pruner", PruneDue), now))
@@ -264,13 +264,13 @@ class Pruner:
         """Remove ended jobs from the list of approvals."""
         return self._approval_pacer.run(partial(self._approvals_page, now.epoch))
 
-    def _spare(self, undecided: Sequence[KvEntry], now_ms: int) -> None:
+    def _spare(self, undecided: Sequence[KvEntry], until_ms: int) -> None:
         """Keep refused jobs and those that hold keys from being pruned. More than a page are read once a minute."""
         lane = self._scan.failed
         if len(undecided) < ASK_REFUSED.limit:
-            lane.spared = Spared({entry.id for entry in undecided}, now_ms)
-        elif lane.spared is None or abs(now_ms - lane.spared.read_ms) >= CHECK_S * 1000:
-            lane.spared = Spared(refused_among(self._parts.store, None) | all_holders(self._parts.store), now_ms)
+            lane.spared = Spared({entry.id for entry in undecided}, until_ms)
+        elif lane.spared is None or abs(until_ms - lane.spared.read_ms) >= CHECK_S * 1000:
+            lane.spared = Spared(refused_among(self._parts.store, None) | all_holders(self._parts.store), until_ms)
 
     def _approvals_page(self, epoch: Epoch) -> tuple[bool, bool]:
         self._approvals_position, removed = approvals.sweep(self._parts.store, epoch, self._approvals_position)

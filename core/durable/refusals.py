@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.durable.dependents import drop_mark, mark_id, marked, put_mark
 from callboard.core.durable.ending import Mark
-from callboard.core.execution.run_entries import TOPIC, put_saga
+from callboard.core.execution.run_entries import SAGA_CHECK_MS, TOPIC, put_saga
 from callboard.core.kv.kinds import REFUSED, SAGA, UNDO
 from callboard.core.kv.store import entries_by_id, scan
-from callboard.core.kv.values import Change, Drop, Expect, Put
+from callboard.core.kv.values import Change, Drop, Expect, InList, Put
 from callboard.core.records import JobState
 from callboard.core.storage.end_errors import has_expired
 from callboard.core.storage.ids import CHILD
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from callboard.core.records import FlowChanges, JobRecord
 
 _CHANGES_MAX: Final = 100
+ASK_NEXT_SAGA: Final = InList(SAGA, limit=1)
 
 
 def put_refusal(job_id: str, kept_key: str) -> list[Put]:
@@ -71,6 +72,14 @@ def _failed_with_mark(store: JobStore, job_ids: Sequence[str]) -> list[JobRecord
         for job in store.records(part)
         if job.state is JobState.FAILED and not has_expired(job)
     ]
+
+
+def decided_until_ms(next_saga: Sequence[KvEntry], now_ms: int) -> int:
+    """Return the time up to which the leader has seen the failures of sagas, given the answer to ASK_NEXT_SAGA.
+
+    A running saga is checked each second. One more allows for a job that fails during its check.
+    """
+    return min([now_ms, *(entry.position - 2 * SAGA_CHECK_MS for entry in next_saga)])
 
 
 def drop_refusal(job_id: str) -> list[Drop]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import contextmanager, suppress
+from types import SimpleNamespace
 
 import pytest
 from durable_rig import DAY_S, Days
@@ -11,15 +12,19 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import execute
+from callboard.actors.leader.pruner import Pruner
 from callboard.backends.durable.step_history import StepHistory
+from callboard.core.config import NodeConfig
 from callboard.core.definitions import hooks
 from callboard.core.durable.refusals import refused_among
 from callboard.core.error_record import encode_error
 from callboard.core.kv.kinds import REFUSED, SAGA, UNDO
+from callboard.core.leader.stored_retention import set_rule
 from callboard.core.limits.stored_admission import TURN
 from callboard.core.messages import PurgeQueue
 from callboard.core.records import CancelResult, ErrorRecord, Outcome, OutcomeKind
 from callboard.core.registry import registry
+from callboard.core.storage.retention import RetentionRule
 
 LOG = []
 FAULTS = {}
@@ -308,7 +313,7 @@ def test_a_child_without_anything_to_undo_fails_into_its_parent_s_fallback(days,
 
 
 @callboard.job(name="named.quote")
-def quote(after_s=0, is_booked=False):
+def quote(after_s=0, *, is_booked=False):
     if is_booked:
         current_job().compensate("undo", note.bind("undo quote"))
     current_job().sleep("think", after_s)
@@ -500,6 +505,17 @@ def test_forgetting_all_undoes_none_of_many_killed_jobs(days, monkeypatch):
     while (job := days.take()) is not None:
         days.finish(Outcome(job.held, OutcomeKind.FAILED, error=encode_error(ErrorRecord("ChildDied", "killed"))))
     assert (days.queue.failed.flush(), log_after_work(days)) == (5, [])
+
+
+@pytest.mark.usefixtures("default")
+def test_retention_spares_a_killed_job_that_the_leader_has_yet_to_see(days, rig):
+    set_rule(rig.store, None, None, RetentionRule(failed_max=0))
+    asleep(days)
+    job_id = kill(days)
+    rig.clock.advance(0.1)
+    parts = SimpleNamespace(store=rig.store, clock=rig.clock, config=NodeConfig("n", ()), emit=lambda *_, **__: None)
+    Pruner(parts).prune(rig.epoch)
+    assert_waits_and_then_ships(days, job_id)
 
 
 @pytest.mark.usefixtures("either")
