@@ -11,6 +11,7 @@ from callboard.core.cluster.election import margin_s
 from callboard.core.errors import Conflict, QueueError, SessionEnded, StoreError
 from callboard.core.leader.failure_detector import MEMBER_SHARE
 from callboard.core.leader.sessions import SameNameSession, wait_for
+from callboard.core.leader.stored_holds import holds_in, read_holds
 from callboard.core.messages import (
     Abandoned,
     AskStatus,
@@ -88,6 +89,7 @@ class Heartbeat(Actor):
             try:
                 self._end_dead_sessions()
                 session = self.parts.store.open_session(info, ttl_s, reports, known)
+                self.parts.holds[0] = read_holds(self.parts.store)  # jobs may arrive before the first heartbeat
             except Conflict as error:
                 self.tell_self(self._read_name_holder(started_s, str(error)))
             except QueueError as error:
@@ -161,6 +163,7 @@ class Heartbeat(Actor):
         store = self.parts.store
         try:
             reply = store.beat(session, reports) if status is None else store.beat(session, reports, status)
+            self.parts.holds[0] = holds_in(reply.holds)  # on this thread, so that the next heartbeat confirms it
             self._store_known_jobs(reports)
         except SessionEnded:
             return BeatAnswered(started_s, ended=True)

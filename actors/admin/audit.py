@@ -9,6 +9,7 @@ from msgspec import structs
 from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.execution.slots import DRAINING, EVERY_NODE
 from callboard.core.kv.values import ByIds
+from callboard.core.leader.stored_holds import read_holds
 from callboard.core.leader.stored_retention import read_settings
 from callboard.core.limits.stored_declared import read_sources
 from callboard.core.limits.stored_stops import stop_in_force
@@ -17,6 +18,7 @@ from callboard.core.messages import (
     CancelJob,
     Done,
     DrainNode,
+    PauseName,
     PauseSchedule,
     RemoveSchedule,
     RunSchedule,
@@ -35,6 +37,7 @@ from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
+    from callboard.core.leader.holds import Holds
     from callboard.core.messages import Message
     from callboard.core.ports import JobStore
     from callboard.core.records import ScheduleRow
@@ -60,10 +63,19 @@ def in_force(store: JobStore, command: Message) -> Message | None:  # noqa: PLR0
             return SetRetention(queue, key, *read_settings(store).rule(queue, key))
         case StopKey(key):
             return stop_in_force(store, key)
+        case PauseName():
+            return _of_name(read_holds(store), command)
         case PauseSchedule(name):
             return next((PauseSchedule(name, row.paused) for row in read_schedules(store, [name])), None)
         case _:
             return None
+
+
+def _of_name(holds: Holds, command: PauseName) -> PauseName | None:
+    """Return the name's state. No command restores the other holds that a resume ends."""
+    is_paused = command.name in holds.paused
+    ends_others = any(holds.covers(command.name, name) for name in (*holds.paused, *holds.breakers))
+    return None if ends_others and not (command.paused or is_paused) else PauseName(command.name, is_paused)
 
 
 def _of_queue(store: JobStore, command: SetPaused | SetLimits | Scale | SetHours) -> Message | None:

@@ -27,6 +27,7 @@ from callboard.core.messages import (
     ForgetFailed,
     Message,
     NodeStatus,
+    PauseName,
     PauseSchedule,
     PruneFinished,
     PurgeQueue,
@@ -99,7 +100,7 @@ def execute(
             else:
                 store.set_desired(Desired(queue, node or "*", slots))
             return Done(slots or 0)
-        case SetPaused():
+        case SetPaused() | PauseName():
             return _set_paused(store, message, sleep)
         case StopKey():
             return _stop_key(store, message, sleep)
@@ -208,9 +209,12 @@ def _execute_on_job(store: JobStore, command: CancelJob | RescheduleJob, sleep: 
     return Done(outcome.due_ms, "it was due already, and keeps its place" if outcome.was_due else "")
 
 
-def _set_paused(store: JobStore, command: SetPaused, sleep: Sleep | None) -> Done:
+def _set_paused(store: JobStore, command: SetPaused | PauseName, sleep: Sleep | None) -> Done:
+    from callboard.core.commands.pause_name import pause_name, resume_name  # noqa: PLC0415 - producers don't need it
     from callboard.core.commands.recalls import recall_paused  # noqa: PLC0415 - producers don't need it
 
+    if isinstance(command, PauseName):
+        return Done(text=pause_name(store, command.name, sleep) if command.paused else resume_name(store, command.name))
     store.set_paused(command.queue, paused=command.paused)
     return Done(text=recall_paused(store, command.queue, sleep).warning) if command.paused else Done()
 

@@ -16,6 +16,7 @@ from callboard.actors.framework.io_thread import IoThread
 from callboard.actors.framework.mailbox import Mailbox
 from callboard.core.cluster.envelope import ClusterKeys, Replays
 from callboard.core.errors import QueueError, in_words
+from callboard.core.leader.holds import Holds
 from callboard.core.messages import ActorFailed, Begin, Crash, Message
 
 if TYPE_CHECKING:
@@ -85,6 +86,8 @@ class Parts:
         session_attempted: Set once the first attempt to open a session has succeeded or failed.
         known_jobs: The app's job names and the node's payload key fingerprints (`core/storage/payload_keys.py`).
             Filled before any actor starts.
+        breaker_names: Those of the job names that have a circuit breaker.
+        holds: A one-item list with the held names, as of the last heartbeat.
     """
 
     config: NodeConfig
@@ -121,6 +124,8 @@ class Parts:
     registered_s: list[float] = field(default_factory=lambda: [-math.inf])
     serving: list[bool] = field(default_factory=lambda: [False])
     known_jobs: list[str] = field(default_factory=list[str])
+    breaker_names: set[str] = field(default_factory=set[str])
+    holds: list[Holds] = field(default_factory=lambda: [Holds()])
     session_attempted: threading.Event = field(default_factory=threading.Event)
 
 

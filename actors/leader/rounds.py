@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.actors.framework.base import DISPATCHER, Actor, Component
 from callboard.actors.leader.assigner import Assigner
+from callboard.actors.leader.circuit_breakers import CircuitBreakers
 from callboard.actors.leader.delivery import Delivery
 from callboard.actors.leader.followers import Followers
 from callboard.actors.leader.opening_hours import KnownHours
@@ -104,6 +105,7 @@ class Rounds(Component):
         self._flows = Flows(parts)
         self._rerouter = Rerouter(parts, reroute_s, self.assigner)
         self._outliers = OutlierDetector(parts)
+        self._breakers = CircuitBreakers(parts)
 
         self.state = Dispatch()
         self._credits = assignment.Credits()
@@ -121,6 +123,7 @@ class Rounds(Component):
         self._flows.begin()
         self._rerouter = Rerouter(self.parts, self._reroute_s, self.assigner)
         self._outliers = OutlierDetector(self.parts)
+        self._breakers = CircuitBreakers(self.parts)
         self.state = Dispatch()
         self._credits = assignment.Credits()
         self.due_at_s = 0.0
@@ -422,6 +425,10 @@ class Rounds(Component):
         finally:
             if set(self._outliers.held) != before:
                 self._run_again()
+
+    def check_breakers(self, epoch: Epoch) -> float:
+        """Open and close the circuit breakers, and return the seconds until the next check."""
+        return self._breakers.check(epoch, self._sessions, self.hours.closed)
 
     def read_hours(self, epoch: Epoch) -> float:
         """Read the opening hours, drop the rules if they changed, and return the seconds until the next read."""

@@ -2,11 +2,21 @@
 
 from typing import Final
 
-from callboard.core.messages import CheckSessionsDue, FlowsDue, HoursDue, MinuteDue, OutliersDue, PollDue, PruneDue
+from callboard.core.messages import (
+    BreakersDue,
+    CheckSessionsDue,
+    FlowsDue,
+    HoursDue,
+    MinuteDue,
+    OutliersDue,
+    PollDue,
+    PruneDue,
+)
 
 TASKS: Final[dict[tuple[str, type], tuple[str, ...]]] = {
     ("Dispatcher", CheckSessionsDue): ("check_sessions", "check_followers"),
     ("Dispatcher", OutliersDue): ("check_outliers",),
+    ("Dispatcher", BreakersDue): ("check_breakers",),
     ("Dispatcher", FlowsDue): ("advance_flows",),
     ("Dispatcher", HoursDue): ("read_hours",),
     ("Dispatcher", MinuteDue): ("record_minute",),

@@ -6,6 +6,7 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.framework.base import DISPATCHER
+from callboard.actors.leader.held_jobs import release_some
 from callboard.core.definitions.retry import next_pause_s
 from callboard.core.definitions.signature_compat import A_FUNCTION, in_words
 from callboard.core.leader import unroutable
@@ -64,7 +65,7 @@ class Rerouter:
         now_s: float,
         closed: frozenset[str] = frozenset(),
     ) -> tuple[AssignReceipt | None, float | None]:
-        """Assign the jobs that can now run. Return the receipt, and the seconds to the next check if it is soon.
+        """Assign or release the jobs that can run. Return the receipt, and the seconds to the next check if it is soon.
 
         Costs one read if no jobs wait. Raises like `LeaderStore.assign`.
 
@@ -76,15 +77,19 @@ class Rerouter:
             now_s: The time by CLOCK_BOOTTIME.
             closed: Queues outside their opening hours.
         """
-        found = with_needs(self._parts.store, self._parts.store.unroutable_jobs(), survey.sessions, self._needs)
+        found, has_released = release_some(self._parts.store, epoch, self._parts.store.unroutable_jobs())
+        found = with_needs(self._parts.store, found, survey.sessions, self._needs)
         self._log_missing(found, survey)
         found = found._replace(groups=tuple(group for group in found.groups if group.queue not in closed))
         plan, more = unroutable.reroute(
             found, trusted.sessions, emptying, max_batch=self._assigner.most, offered=self._offers(found, now_s)
         )
         again_s = self._again_s(found, plan) if more or not plan.empty else None
+        again_s = AGAIN_S if has_released else again_s
         took_s = self._parts.clock.boot_s() - now_s
         self._check_at_s = now_s + max(self._pause_s if again_s is None else again_s, _SHARE * took_s)
+        if has_released:  # nothing else calls for the next page
+            again_s = self._check_at_s - now_s
         if plan.empty:
             return None, again_s
         receipt = self._assigner.assign(epoch, with_extra_capacity(plan, survey))

@@ -219,7 +219,7 @@ _COUNTED_AS_OTHERS: Final = {
     OutcomeKind.PURGED: JobEnd("job.purged", OutcomeKind.HANDED_BACK, None),
     OutcomeKind.PUT_OFF: JobEnd("job.snoozed", OutcomeKind.SNOOZED, None),
 }
-
+_HELD: Final = JobEnd("job.held", OutcomeKind.HANDED_BACK, None)
 
 _ALWAYS_LOGGED: Final = frozenset({"job.failed", "job.interrupted", "job.retrying"})
 """Events logged even if per-job events have no consumer."""
@@ -238,7 +238,8 @@ def job_end(job: TakenJob | None, outcome: Outcome) -> JobEnd:
         return JobEnd("job.failed", OutcomeKind.FAILED, job.error)
     if job is not None and job.step is Step.HANDLE and job.has_failed_hook and kind is OutcomeKind.FAILED:
         return JobEnd("job.failing", None, outcome.error)
-    return JobEnd(_EVENTS[kind], kind, outcome.error)
+    is_held = kind is OutcomeKind.NOT_KNOWN and outcome.error is not None
+    return _HELD if is_held else JobEnd(_EVENTS[kind], kind, outcome.error)
 
 
 def error_fields(error: bytes | None) -> dict[str, str]:

@@ -49,12 +49,14 @@ class Fetcher:
         queues: Callable[[], Sequence[str]],
         answer: Callable[[TakeAnswered], None],
         start: Callable[[TakenJob], None],
+        is_held: Callable[[TakenJob], object] = lambda _job: False,
     ) -> None:
         """Keep the callbacks: `answer` replies from the I/O thread; `start` runs a job from the listener thread."""
         self._store = store
         self._queues = queues
         self._answer = answer
         self._start = start
+        self._is_held = is_held
         self._session: SessionId | None = None
         self._waits = False
         self._runs = False
@@ -75,7 +77,7 @@ class Fetcher:
             with self._lock:
                 if session != self._subscribed_session or job.token in self._healed:
                     return
-                if job.body.startswith(SEALED):  # this node can't decrypt it
+                if job.body.startswith(SEALED) or self._is_held(job):  # the Worker returns it
                     self._answer(TakeAnswered(session, (AssignedRange.of(job),), healing=False))
                 else:
                     self._start(job)
@@ -254,7 +256,7 @@ class Intake(Component):
         self._capacity = capacity
         self._start_watch = start_watch
         self._limited = limited
-        self.fetcher = Fetcher(self.parts.store, self._pool.fetched_queues, self.tell_self, self._start)
+        self.fetcher = Fetcher(self.parts.store, self._pool.fetched_queues, self.tell_self, self._start, self._hold)
         self.healed: set[Token] = set()
         self.heavy = False  # the last fetch reached its byte limit
         self._counted = 0  # this node's jobs, by the store's last count
@@ -368,6 +370,8 @@ class Intake(Component):
         ]
         if any(assigned.job.body.startswith(SEALED) for assigned in fresh):
             fresh = self._without_encrypted(fresh)
+        if not self.parts.holds[0].is_empty:
+            fresh = self._without_held(fresh)
         if any(assigned.job.limited for assigned in fresh):
             startable = pool.starts.without_limited(fresh)
             if pool.busy() <= self._capacity.slots:  # a job that waits for a slot may have missed a stop's recall
@@ -397,6 +401,29 @@ class Intake(Component):
         self._pool.outbox.add([not_opened(job.held, job) for job in sealed])
         self._pool.flush()
         return [assigned for assigned in ranges if not assigned.job.body.startswith(SEALED)]
+
+    def _hold(self, job: TakenJob) -> Outcome | None:
+        """Return the outcome of a job that is held, or None. Called from the listener thread too."""
+        holds = self.parts.holds[0]
+        return None if holds.is_empty else holds.outcome_for(job, has_breaker=job.name in self.parts.breaker_names)
+
+    def _without_held(self, ranges: list[AssignedRange]) -> list[AssignedRange]:
+        """Return the held jobs to the store, and the rest to the caller. A range's jobs share a name and an attempt."""
+        outcomes: list[Outcome] = []
+        free: list[AssignedRange] = []
+        for assigned in ranges:
+            if self._hold(assigned.job) is None:
+                free.append(assigned)
+                continue
+            for job in assigned.each():
+                if (outcome := self._hold(job)) is None:  # the hold has just ended
+                    free.append(AssignedRange.of(job))
+                else:
+                    outcomes.append(outcome)
+        if outcomes:
+            self._pool.outbox.add(outcomes)
+            self._pool.flush()
+        return free
 
     def _give_up(self, ranges: list[AssignedRange], kind: OutcomeKind) -> None:
         jobs = TakenJobs(ranges)

@@ -5,8 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.actors.framework.base import Actor, Component
+from callboard.core.error_record import read_error
 from callboard.core.errors import QueueError
-from callboard.core.execution.run_reports import RunLog, as_attempts
+from callboard.core.execution.failure_streaks import StreakLog, counts_as_failure, counts_as_recovery
+from callboard.core.execution.run_reports import SAMPLE, RunLog, as_attempts
+from callboard.core.records import Step
 from callboard.core.storage.payload_keys import sealing_of
 
 if TYPE_CHECKING:
@@ -24,16 +27,42 @@ class RunReporter(Component):
     def __init__(self, actor: Actor, pool: WorkerPool) -> None:
         super().__init__(actor)
         self._pool = pool
-        self._log = RunLog(names_errors=sealing_of(self.parts.store) is None)  # reports are not encrypted
+        self._names_errors = sealing_of(self.parts.store) is None  # reports are not encrypted
+        self._log = RunLog(names_errors=self._names_errors)
+        self._streaks = StreakLog(round(self.now() * 1000))
         self._waits = self._is_lost = False
 
-    def ended(self, outcomes: Sequence[Outcome | Completed], ends: Sequence[RunEnd]) -> None:
+    def ended(self, plain: Sequence[Outcome | Completed], judged: Sequence[tuple[RunEnd, Outcome]]) -> None:
         """Count runs. A failure is reported before its outcome, so that the leader knows of it before the retry."""
+        log, now_s = self._log, self.now()
+        now_ms = round(now_s * 1000)
         if self.parts.config.detects_outliers:
-            log, now_s = self._log, self.now()
-            log.add(as_attempts(outcomes, ends), self._pool.held.get, now_s)
-            if log.is_urgent(now_s):
-                self._send()
+            outcomes = [*plain, *(outcome for _, outcome in judged)]
+            log.add(as_attempts(outcomes, [end for end, _ in judged]), self._pool.held.get, now_s)
+        if self.parts.breaker_names:
+            self._count_streaks(plain, judged, now_ms)
+        if log.is_urgent(now_s) or self._streaks.is_urgent(now_ms):
+            self._send()
+
+    def _count_streaks(
+        self, plain: Sequence[Outcome | Completed], judged: Sequence[tuple[RunEnd, Outcome]], now_ms: int
+    ) -> None:
+        """Count the runs of jobs with circuit breakers. A few plain completions do, unless any might end a streak."""
+        streaks, job_of, holds = self._streaks, self._pool.held.get, self.parts.holds[0]
+        names = self.parts.breaker_names
+        jobs = [
+            job_of(end.held.token) for end in (plain if streaks.has_failures or holds.breakers else plain[-SAMPLE:])
+        ]
+        completed = {job.name for job in jobs if job is not None and job.step is Step.HANDLE}
+        for end, outcome in judged:
+            if (job := job_of(end.token)) is None or job.name not in names:
+                continue
+            if counts_as_failure(end, outcome, job):
+                streaks.failed(job, read_error(outcome.error).kind if self._names_errors else "", now_ms)
+            elif counts_as_recovery(end, job):
+                completed.add(job.name)
+        for name in sorted(completed & names):
+            streaks.completed(name, now_ms, is_held=bool(holds.breakers) and holds.breaker_of(name) is not None)
 
     @property
     def keeps_failing(self) -> bool:
@@ -44,9 +73,11 @@ class RunReporter(Component):
         if self._is_lost:
             self._is_lost = False
             self._log.report_lost()
-        if self.parts.config.detects_outliers and self._log.tick(
-            {job.name for job in self._pool.executor.running()}, self.now()
-        ):
+            self._streaks.has_news = True
+        streaks, now_s = self._streaks, self.now()
+        running = self._pool.executor.running() if self.parts.config.detects_outliers else ()
+        is_due = self._log.tick({job.name for job in running}, now_s, has_more=streaks.has_changed)
+        if is_due or streaks.is_urgent(round(now_s * 1000)):
             self._send()
 
     def _send(self) -> None:
@@ -57,7 +88,10 @@ class RunReporter(Component):
             and not (self._waits or pool.stopping or pool.outbox.retry_s)
         ):
             self._waits = True
-            change = self._log.report((pool.session, pool.config.name), self.now())
+            now_s = self.now()
+            change = self._log.report(
+                (pool.session, pool.config.name), now_s, *self._streaks.report(round(now_s * 1000))
+            )
             pool.io.run(lambda: self._write(change))
 
     def _write(self, change: Change) -> None:

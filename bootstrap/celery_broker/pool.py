@@ -307,6 +307,7 @@ def define_job(name: str, task: Any, options: TaskOptions) -> None:
             "__qualname__": name,
             "__module__": type(task).__module__,
             "__doc__": task.__doc__ or " ",
+            "job_circuit_breaker": False,  # a task's retries follow Celery's rules
             "job_positional": tuple(options.positional),
             "task": task,
             "task_options": options,

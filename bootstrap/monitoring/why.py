@@ -14,6 +14,8 @@ from callboard.core.durable.sagas import undone_by
 from callboard.core.durable.sleepers import NAMED_MAX, Sleeper
 from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError, QueueError
+from callboard.core.leader.holds import Holds
+from callboard.core.leader.stored_holds import read_holds
 from callboard.core.leader.stored_outliers import read_outliers
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import LIVE
@@ -89,6 +91,7 @@ def reason_of(
         follows=_prefetched_key(store, row),
         remedy=remedy_of(store, failed_flow or row),
         hints=hints,
+        holds=read_holds(store) if row.state in LIVE else Holds(),
         stall=None if waiting_since_ms(row, now_ms) is None else _stall_of(client, row.queue),
     )
     reason = why(row, context)

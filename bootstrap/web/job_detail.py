@@ -13,6 +13,7 @@ from callboard.core.durable.sleepers import due_ms_of, is_asleep
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.execution import output
+from callboard.core.leader.holds import is_hold
 from callboard.core.lifecycle import FINISHED, Event
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.changes import DEPLOY, LEADER, is_setting, words_of
@@ -206,7 +207,7 @@ def _attempt(record: JobRecord) -> str:
 def _earlier_errors(context: PageContext, record: JobRecord) -> list[tuple[int, ErrorRow]]:
     """Return the errors of past runs with their end times, newest first, without the job's current error."""
     runs = enumerate((run for run in record.history if run.assigned_ms), 1)
-    failed = [(number, run) for number, run in runs if run.error is not None]
+    failed = [(number, run) for number, run in runs if run.error is not None and not is_hold(run)]
     if failed and failed[-1][1].error == record.error:
         failed.pop()
     rows: list[tuple[int, ErrorRow]] = []
@@ -356,7 +357,9 @@ def _runs(context: PageContext, record: JobRecord) -> list[Run]:
 
 def _past_run(run: RunRecord, number: int) -> Run:
     words, mark = next((wording for event, wording in _ENDS.items() if event.value == run.end), (run.end, "delayed"))
-    if run.error is not None and run.end == Event.RELEASE.value:
+    if is_hold(run):
+        words = "held before it began; no attempt was used"
+    elif run.error is not None and run.end == Event.RELEASE.value:
         words = "its node stopped; no attempt was used"
     elif run.error is not None:
         words = f"{words}: {read_error(run.error).kind}"

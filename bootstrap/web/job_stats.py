@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.leader.stored_holds import read_held_names
 from callboard.core.monitoring import job_types
 from callboard.core.monitoring.job_types import WHAT_OTHERS_ARE, JobType, figure, percent, quicker_than
 from callboard.core.monitoring.minutes import OTHERS
 from callboard.core.monitoring.runs import Runs
 from callboard.core.text.printable import first_names
 from callboard.web import charts
+from callboard.web.commands import buttons
 from callboard.web.page_context import PageContext, period_of, since_first_step
 
 if TYPE_CHECKING:
@@ -41,7 +43,16 @@ class Line(NamedTuple):
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables for the period in the URL. `types=all` expands the list."""
     period, most = period_of(context), SHOWN_MAX if context.query.get("types") == "all" else SHOWN
-    return context.reads.get(("job types", period.scale.name, most), lambda: _variables(period, most))
+    variables = context.reads.get(("job types", period.scale.name, most), lambda: _variables(period, most))
+    held = read_held_names(context.client.store)
+    paused = {one.name for one in held if one.paused}
+    names = [line.type.name for line in variables["lines"] if line.type.name not in {OTHERS, *paused}]
+    return variables | {
+        "held": [
+            (one, context.exactly(one.since_ms), buttons(context, ["resume-name"], {"name": one.name})) for one in held
+        ],
+        "pauses": {name: buttons(context, ["pause-name"], {"name": name}) for name in names},
+    }
 
 
 def _variables(period: Period, most: int) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The buttons of queues, nodes and cron entries."""
+"""The buttons of queues, job names, nodes and cron entries."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from callboard.core.durable.restarts import digest_of
 from callboard.core.errors import Conflict, NotFound
 from callboard.core.messages import (
     DrainNode,
+    PauseName,
     PauseSchedule,
     PurgeQueue,
     RemoveSchedule,
@@ -244,6 +245,8 @@ def _remove_entry(context: PageContext, fields: Fields) -> str:
 
 
 _PAUSE = "Pause {}? Running jobs and pushes continue; nothing new starts until somebody resumes it."
+_PAUSE_NAME = "Pause the {} jobs in all queues? Running jobs and pushes continue; none starts until they are resumed."
+_RESUME_NAME = "Let all waiting {} jobs run? If they still fail, each uses an attempt."
 _PAUSE_ENTRY = "Pause {}? Runs that fall due while it is paused are skipped."
 _REMOVE = "Remove {}? A program that adds it again brings it back."
 bring(
@@ -255,6 +258,16 @@ bring(
             plain_button("resume", "Resume", "queue", tone="main"),
             lambda f: SetPaused(f["queue"], paused=False),
             _to_queue,
+        ),
+        "pause-name": _switch(
+            plain_button("pause-name", "Pause", "name", _PAUSE_NAME),
+            lambda f: PauseName(f["name"]),
+            to_page("job-types"),
+        ),
+        "resume-name": _switch(
+            plain_button("resume-name", "Resume", "name", _RESUME_NAME, tone="main"),
+            lambda f: PauseName(f["name"], paused=False),
+            to_page("job-types"),
         ),
         "scale": Command(
             Role.OPERATE,

@@ -30,6 +30,7 @@ from callboard.core.messages import (
     CancelJob,
     DrainNode,
     ForgetFailed,
+    PauseName,
     PauseSchedule,
     PurgeQueue,
     PurgeTenant,
@@ -99,6 +100,8 @@ def check_command(message: Message) -> None:
                 name_of(node, "node")
         case SetPaused(queue=queue) | PurgeQueue(queue=queue) | SetHours(queue=queue):
             name_of(queue, "queue")  # hours are checked where they are read: `core.scheduling.opening_hours.parse`
+        case PauseName(name):
+            name_of(name, "name")
         case PurgeTenant(queue, tenant):
             name_of(queue, "queue")
             text(tenant, "tenant", KEY_MAX)

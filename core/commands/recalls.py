@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 RECALL: Final = "recall"
 """The entry kind. Its list is a node's name, its position the write time, and its data a purge flag and the tokens."""
 RECALL_TOPIC: Final = "recalls"
-_PAUSES_S: Final = (0.005, 0.01, 0.02, 0.04, 0.08, 0.15, *[0.25] * 19)
+PAUSES_S: Final = (0.005, 0.01, 0.02, 0.04, 0.08, 0.15, *[0.25] * 19)
 """Between polls while nodes have not reacted: five seconds in all."""
 _KEEP_MS: Final = 3_600_000
 """An unconfirmed recall stays for a slow node. A later recall removes it after this time."""
@@ -120,6 +120,12 @@ def recall_paused(store: JobStore, queue: str, sleep: Sleep | None) -> Recalled:
     return _Recall(store, purges=False).run(list(filter(_is_prefetched, _running(store, queue))), sleep)
 
 
+def recall_held(store: JobStore, is_held: Callable[[JobRecord], bool], sleep: Sleep | None) -> Recalled:
+    """Have nodes return the unstarted jobs of a name that was just paused. For `sleep`, see `purge`."""
+    jobs = [job for job in _running(store, None) if _is_prefetched(job) and is_held(job)]
+    return _Recall(store, purges=False).run(jobs, sleep)
+
+
 def recalls_for(store: KvStore, node: str) -> dict[Token, bool]:
     """Return the tokens that are recalled from a node, each with whether its job is to be purged.
 
@@ -198,7 +204,7 @@ class _Recall:
 
     def run(self, jobs: Sequence[JobRecord], sleep: Sleep | None) -> Recalled:
         left = self._purge_or_recall(jobs)
-        for pause_s in _PAUSES_S:
+        for pause_s in PAUSES_S:
             if not left or sleep is None:
                 break
             sleep(pause_s)

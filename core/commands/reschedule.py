@@ -11,6 +11,7 @@ from callboard.core.kv.compare_and_set import hold_guard, move_guard
 from callboard.core.kv.store import entries_by_id
 from callboard.core.kv.values import Change, Drop, Expect, Move, Unchanged
 from callboard.core.leader.due import DUE_TOPIC
+from callboard.core.leader.holds import was_held
 from callboard.core.lifecycle import HELD, LIVE, Event
 from callboard.core.limits.stored_admission import ADMISSION_GUARD, HOLDS, RELOAD
 from callboard.core.records import JobState
@@ -52,6 +53,7 @@ class Reason(Enum):
     WORKFLOW = "it is a workflow"
     AWAITS_STEPS = "it waits for other steps, not for a time"
     UNROUTABLE = "it waits for a node that can run it, not for a time"
+    HELD = "the jobs of its name are paused, or their retries are held"
     SERIAL_ORDER = "it waits for its serial key's turn, and later jobs of that key would overtake it"
     EXPIRES = "it would expire before the new time"
     CHANGING = "it is changing state right now"
@@ -67,6 +69,7 @@ _REMEDIES: Final = {
     Reason.WORKFLOW: "reschedule the jobs of its first steps, whose ids are WORKFLOW~STEP",
     Reason.AWAITS_STEPS: "reschedule the step that it waits for",
     Reason.UNROUTABLE: "`callboard why` says what the nodes lack",
+    Reason.HELD: "`callboard resume --name NAME` lets them run",
     Reason.SERIAL_ORDER: "to give up its place, cancel it and push a new job",
     Reason.EXPIRES: "choose an earlier time, or cancel it and push a new job",
     Reason.CHANGING: "try again, and check that a leader is running",
@@ -224,6 +227,8 @@ def _why_not(job: JobRecord) -> Reason | None:
         return Reason.FAILED
     if last_end == Event.SLEEP.value:
         return Reason.ASLEEP if job.list_name in {LATER, ADMIT_LATER} else Reason.WOKEN
+    if was_held(job):
+        return Reason.HELD
     return next((reason for prefix, reason in _OF_WAIT_LISTS.items() if job.list_name.startswith(prefix)), None)
 
 

@@ -55,6 +55,7 @@ class JobDefinition(NamedTuple):
         cron: The job's periodic schedules.
         calls: The function to which it forwards `args` and `kwargs`, if any.
         positional: For a Celery or Django task, the names of the parameters that receive its `args`.
+        circuit_breaker: Its retries are held while all jobs of its name fail.
         strict: Some warnings refuse the job.
         compensate_on: The errors that undo it. None means the permanent ones.
         record_arguments: Its steps' records have a short form of their arguments.
@@ -82,6 +83,7 @@ class JobDefinition(NamedTuple):
     cron: tuple[CronEntry, ...] = ()
     calls: InnerCall | None = None
     positional: tuple[str, ...] = ()
+    circuit_breaker: bool = True
     strict: bool = False
     compensate_on: tuple[type[Exception], ...] | None = None
     record_arguments: bool = False
@@ -272,6 +274,7 @@ class JobDefinition(NamedTuple):
             meets=more_needs(self.signature, self.annotations, self.calls),
             positional=self.positional,
             module="" if is_of_helper else self.home,
+            circuit_breaker=self.circuit_breaker,
         )
 
 

@@ -36,6 +36,7 @@ class JobSpec:
         positional: For a Celery or Django task, the names of the parameters that receive its `args`.
         module: The module that defines it. Empty if a function of another module may have made the job.
         limits: The limits that it declares, by key or key prefix.
+        circuit_breaker: Its retries are held while all jobs of its name fail.
     """
 
     name: str
@@ -52,3 +53,4 @@ class JobSpec:
     positional: tuple[str, ...] = ()
     module: str = ""
     limits: dict[str, KeyLimit] = field(default_factory=dict[str, KeyLimit])
+    circuit_breaker: bool = False

@@ -42,7 +42,8 @@ _BURST: Final = 10
 _WINDOW: Final = 200
 _STREAK_WEIGHT_MAX: Final = 20
 """A longer streak was an outage, and says little about the usual share of failures."""
-_SAMPLE: Final = 4
+SAMPLE: Final = 4
+"""Completions that are looked at, of those that end together."""
 _COMPLETED: Final = OutcomeKind.COMPLETED
 _HANDLE: Final = Step.HANDLE
 _FAILURES: Final = frozenset({OutcomeKind.RETRY, OutcomeKind.FAILED, OutcomeKind.LOST})
@@ -168,7 +169,7 @@ class RunLog:
                 self._slept(job)
         last: dict[str, TakenJob] = {}
         counts: dict[str, int] = {}
-        for end in outcomes if self._failed_s else outcomes[-_SAMPLE:]:
+        for end in outcomes if self._failed_s else outcomes[-SAMPLE:]:
             jobs = end.jobs if isinstance(end, Completed) else int(end.kind is _COMPLETED)
             if jobs and (job := job_of(end.held.token)) is not None and job.step is _HANDLE:
                 last[job.name], counts[job.name] = job, counts.get(job.name, 0) + jobs
@@ -217,9 +218,12 @@ class RunLog:
         self._failed_s.pop(name, None)
         self._failed_in_first_run.discard(name)
 
-    def tick(self, running: Collection[str], now_s: float) -> bool:
-        """Record the job types that run now, and drop old streaks. Return whether a report is due."""
-        self._has_changed |= running != self._running
+    def tick(self, running: Collection[str], now_s: float, *, has_more: bool = False) -> bool:
+        """Record the job types that run now, and drop old streaks. Return whether a report is due.
+
+        `has_more` says that what is appended to the report has changed.
+        """
+        self._has_changed |= has_more or running != self._running
         self._running = running
         for name in [name for name, at_s in self._failed_s.items() if now_s - at_s > EVIDENCE_S]:
             self._forget(name)
@@ -235,17 +239,16 @@ class RunLog:
         """Return whether the leader should learn at once of a failure or a recovery."""
         return self._is_urgent and now_s >= self._paced_s
 
-    def report(self, pool: PoolId, now_s: float) -> Change:
-        """Return the write of the current report."""
+    def report(self, pool: PoolId, now_s: float, streaks: Sequence[Any] = (), topics: Sequence[str] = ()) -> Change:
+        """Return the write of the current report. `streaks` and `topics` come from `failure_streaks.py`."""
         retries = [
             (*one[:3], round((one.due_s - now_s) * 1000))
             for one in self._retries.values()
             if now_s < one.due_s + RETRY_S
         ]
-        data = encode(
-            _plain([*pool, list(self._types.items()), sorted(self._running)[:TYPES_MAX], self._is_failing, retries])
-        )
-        notify = (RUNS,) if self._is_urgent else ()
+        running = sorted(self._running)[:TYPES_MAX]
+        data = encode(_plain([*pool, list(self._types.items()), running, self._is_failing, retries, streaks]))
+        notify = (RUNS, *topics) if self._is_urgent else tuple(topics)
         self._has_changed = self._is_urgent = False
         self._reported_s, self._paced_s = now_s, max(self._paced_s, now_s - _BURST * _GAP_S) + _GAP_S
         return Change([Put(RUNS, f"{pool[0]} {pool[1]}", data, from_now=True)], notify=notify)

@@ -45,6 +45,7 @@ class RunEnd(NamedTuple):
             RAISED with arguments that don't fit this node's function, the mark of their need
             (`core/definitions/signature_compat.py`).
         state: For COMPLETED and CANCELLED, the state to save of a job that has returned.
+        asks_retry: For RAISED, the error is a RetryLater.
     """
 
     token: Token
@@ -56,6 +57,7 @@ class RunEnd(NamedTuple):
     duration_s: float = 0.0
     result: bytes | None = None
     state: StateSave | None = None
+    asks_retry: bool = False
 
 
 class RunningJob(NamedTuple):

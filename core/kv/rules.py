@@ -227,7 +227,9 @@ def moves_of(changes: Iterable[Change], jobs: Mapping[str, JobFacts]) -> tuple[l
 
 def delay_of(move: Move, now_ms: int) -> float:
     """Return the delay of a move's event, in seconds."""
-    if move.position and move.event in {Event.BEGIN, Event.RESCHEDULE}:
+    if move.position and move.event is Event.RESCHEDULE:
+        return (move.position - now_ms) / 1000
+    if move.position and move.event is Event.BEGIN:
         return max(0, move.position - now_ms) / 1000
     return min(0, move.position - now_ms) / 1000 if move.event is Event.ADMIT and move.position else move.delay_s
 

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
     from callboard.core.records import JobRecord, RunRecord, TakenJob, UnroutableGroup
 
+_SENDING_MS: Final = 3_000
 _PAUSED: Final = encode_error(ErrorRecord("Held", "jobs of this name were paused"))
 _FAILING: Final = encode_error(ErrorRecord("Held", "jobs of this name kept failing, so their retries had to wait"))
 
@@ -50,6 +51,10 @@ class Breaker(NamedTuple):
     lapses_ms: int
     versions: int
     trial: Trial = Trial()
+
+    def rests(self, now_ms: int) -> bool:
+        """Return True between two trials, once the last one's job has been sent."""
+        return self.trial_ms - self.pause_ms + _SENDING_MS <= now_ms < self.trial_ms
 
 
 class Holds(NamedTuple):

@@ -78,12 +78,18 @@ def read_holds(store: KvStore) -> Holds:
     return holds_of(store.read_entries([ASK_HOLDS]).entries[0])
 
 
-def read_unroutable(store: JobStore) -> UnroutableJobs:
-    """Return the jobs that wait for a node, without the groups that are held. Raises StoreUnavailable."""
+def read_unroutable(store: JobStore, *, with_trials: bool = False) -> UnroutableJobs:
+    """Return the jobs that wait for a node, without the groups that are held. Raises StoreUnavailable.
+
+    `with_trials` keeps the groups of which a retry is to be tried now, since that needs a node too.
+    """
     found = store.unroutable_jobs()
     if not found.groups:
         return found
-    holds = read_holds(store)
+    read = store.read_entries([ASK_HOLDS])
+    holds = holds_of(read.entries[0])
+    if with_trials:
+        holds = holds._replace(breakers={name: one for name, one in holds.breakers.items() if one.rests(read.now_ms)})
     return found._replace(groups=tuple(group for group in found.groups if not holds.keeps(group)))
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from callboard.core.leader.holds import was_held
 from callboard.core.limits.backlogs import Turn
 from callboard.core.limits.holder_checks import DEPLOY_MAX_MS, can_be_withdrawn, is_unroutable
 from callboard.core.records import ADMITTED, AdmissionStep, LimitedRow, ListHead
@@ -83,7 +84,8 @@ class Withdrawals:
         """
         spec = spec_of(row.key_spec)
         if is_unroutable(job):
-            keeps_lock = self._prefetch.rules.is_exclusive(spec) and now_ms < job.pushed_ms + DEPLOY_MAX_MS
+            awaits_deploy = not was_held(job) and now_ms < job.pushed_ms + DEPLOY_MAX_MS
+            keeps_lock = awaits_deploy and self._prefetch.rules.is_exclusive(spec)
             if not spec.keys or keeps_lock or self._admitted.checks.awaits_reroute(row.id, now_ms):
                 return None
             self._admitted.give_up_keys(row.id, spec)

@@ -32,6 +32,7 @@ from callboard.core.messages.commands import (
     DrainNode,
     ForgetFailed,
     OrderGiven,
+    PauseName,
     PauseSchedule,
     PruneFinished,
     PurgeQueue,
@@ -95,6 +96,7 @@ from callboard.core.messages.supervision import (
 )
 from callboard.core.messages.work import (
     Adjust,
+    BreakersDue,
     CheckSessionsDue,
     CompletionsDue,
     DueSoon,

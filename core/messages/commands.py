@@ -1,4 +1,4 @@
-"""Admin commands and their announcement: tags 82 to 86, 105, 110 to 123, 140, 141. See docs/internals/cluster.md."""
+"""Admin commands and their announcement: tags 82 to 86, 105, 110 to 123, 140 to 142. See docs/internals/cluster.md."""
 
 from __future__ import annotations
 
@@ -31,6 +31,19 @@ class SetPaused(Message, frozen=True):
 
     queue: str
     paused: bool
+
+
+@message(142)
+class PauseName(Message, frozen=True):
+    """Pause the jobs of one name in all queues. Durable. Answered with Done.
+
+    Attributes:
+        name: The jobs' name. Without a version, it covers all.
+        paused: False resumes them, and releases their retries if a circuit breaker holds those.
+    """
+
+    name: str
+    paused: bool = True
 
 
 @message(84)
@@ -319,6 +332,9 @@ COMMAND_SPECS: Final[dict[type[Message], CommandSpec]] = {
         is_reconciled=True,
     ),
     SetPaused: CommandSpec("paused {}", "resumed {}", "paused", weights=(1.0, 0.1, 1.0, 0.1), is_reconciled=True),
+    PauseName: CommandSpec(
+        "paused the jobs named {}", "resumed the jobs named {}", "paused", weights=(0.8, 0.1, 0.8, 0.1)
+    ),
     CancelJob: CommandSpec("cancelled {jobs}{in_queue}", category="jobs", is_reconciled=True),
     RescheduleJob: CommandSpec("rescheduled {jobs}{in_queue}", category="jobs"),
     PurgeQueue: CommandSpec("forgot the {jobs} that waited{in_queue}", is_bulk=True),

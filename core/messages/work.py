@@ -221,6 +221,11 @@ class OutliersDue(Coalesced, frozen=True):
     """Notification or timer to Dispatcher: pools may have reported their runs."""
 
 
+@message(161)
+class BreakersDue(Coalesced, frozen=True):
+    """Notification or timer to Dispatcher: a circuit breaker may have to open or close, or its trial be due."""
+
+
 @message(79)
 class MinuteDue(Coalesced, frozen=True):
     """Timer to Worker and Dispatcher: a minute is over, for the history."""

@@ -13,6 +13,7 @@ from callboard.core.errors import InvalidSchedule
 from callboard.core.execution.slots import wanted
 from callboard.core.kv.kinds import PLAN, SAGA, WAKES
 from callboard.core.kv.values import NUMBER_MAX, InList
+from callboard.core.leader.stored_holds import read_unroutable
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import load_tickets
 from callboard.core.limits.wait_reason import HoldReason
@@ -55,7 +56,7 @@ def demand(store: JobStore, queues: Sequence[str] | None, has_leader: Callable[[
     if waiting and (
         any(not waiting.isdisjoint(some) for some in timed)
         or _awaits_admission(store, waiting)
-        or any(group.queue in waiting for group in store.unroutable_jobs().groups)
+        or any(group.queue in waiting for group in read_unroutable(store, with_trials=True).groups)
     ):
         return 1
     is_cut = due.next is not None or any(len(some) >= PAGE_MAX for some in (*timed, debounced))

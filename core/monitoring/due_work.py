@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.durable.sleepers import is_asleep, wakes_ms
 from callboard.core.errors import InvalidSchedule
 from callboard.core.kv.values import InList
+from callboard.core.leader.stored_holds import read_holds, read_unroutable
 from callboard.core.leader.unroutable import takes
 from callboard.core.monitoring.demand import is_tick_due, needs_leader, queues_due
 from callboard.core.monitoring.waits import is_runnable_within
@@ -62,7 +63,7 @@ def read_due_work(store: JobStore, own: SessionView, ahead_s: float) -> DueWork:
     counts = [one for one in store.counts(sorted(served)) if not one.paused] if served else []
     queues = {one.queue for one in counts if one.ready}
     if not queues and (waiting := {one.queue for one in counts if one.delayed}):
-        unroutable = store.unroutable_jobs()
+        unroutable = read_unroutable(store, with_trials=True)
         queues = {group.queue for group in unroutable.groups if takes(unroutable, own.session, group)} & waiting
         queues |= waiting if is_runnable_within(store, waiting, _RATE_WAIT_S) else set[str]()
     progress = tuple(jobs for one in counts for jobs in (one.ready, one.failed, one.completed, one.cancelled))
@@ -74,17 +75,19 @@ def describe_left(store: JobStore, own: SessionView) -> list[str]:
     served = _served_by(own)
     closed = closed_of(openings(store))
     waiting = {one.queue: one for one in store.waiting()}
-    groups = store.unroutable_jobs().groups
+    groups, holds = store.unroutable_jobs().groups, read_holds(store)
     lines: list[str] = []
     for one in store.counts():
         waits = waiting.get(one.queue, WaitingCount(one.queue, 0, 0))
         unroutable = sum(group.jobs for group in groups if group.queue == one.queue)
+        held = sum(group.jobs for group in groups if group.queue == one.queue and holds.keeps(group))
         kinds = {
             "ready": one.ready,
             "delayed or asleep": one.delayed - waits.lines - waits.others - unroutable,
             "waiting for a limit or key": waits.lines,
             "waiting for other jobs": waits.others,
-            "waiting for a node with their code or payload key": unroutable,
+            "waiting for a node with their code or payload key": unroutable - held,
+            "paused or held by name": held,
             "running": one.assigned + one.running,
         }
         if parts := [f"{jobs:,} {kind}" for kind, jobs in kinds.items() if jobs > 0]:

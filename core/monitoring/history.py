@@ -9,6 +9,7 @@ from callboard.core.durable.events import NO_REPLY, Reply
 from callboard.core.durable.primitives import PRIMITIVES
 from callboard.core.durable.sleepers import is_asleep, wakes_ms
 from callboard.core.errors import CodecError, ResultLost
+from callboard.core.leader.holds import is_hold
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
@@ -148,7 +149,7 @@ class Moment(NamedTuple):
 
     Attributes:
         at_ms: The time on the store's clock.
-        what: One of pushed, assigned, taken, started, completed, or the `core.lifecycle.Event` that ended a run.
+        what: One of pushed, assigned, taken, started, completed, held, or the `core.lifecycle.Event` that ended a run.
         node: The node that had the job.
         token: The run's fencing token.
         error: An ErrorRecord, encoded as msgpack.
@@ -172,7 +173,7 @@ def _moments(job: JobRecord) -> Iterator[Moment]:
     yield Moment(job.pushed_ms, "pushed")
     for run in job.history:
         yield from _stages(run.node, run.token, run.assigned_ms, run.taken_ms, run.started_ms)
-        yield Moment(run.ended_ms, run.end, run.node, run.token, run.error)
+        yield Moment(run.ended_ms, "held" if is_hold(run) else run.end, run.node, run.token, run.error)
     is_in_history = any(run.token == job.token for run in job.history)
     if not is_in_history:  # the current run, or the one that completed the job
         yield from _stages(job.node or "", job.token, job.assigned_ms, job.taken_ms, job.started_ms)

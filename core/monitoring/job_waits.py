@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.durable.sleepers import due_ms_of
+from callboard.core.leader.holds import was_held
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import JobState
@@ -106,6 +107,7 @@ def describe_wait_list(job: JobRecord, now_ms: int) -> str:
     """Return what a delayed or waiting job that is not asleep waits for, as far as its own record tells."""
     wait_list = job.list_name
     causes = (
+        (was_held(job), f"the release of the held {job.name} jobs"),
         (is_unroutable(wait_list), f"a node that knows {job.name}"),
         (wait_list.startswith(FOR_JOBS), "its steps" if job.name == FLOW_NAME else "other steps"),
         (key := key_of_list(wait_list), f"the limit of {key}"),

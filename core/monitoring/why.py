@@ -10,6 +10,7 @@ from callboard.core.config import queue_flag
 from callboard.core.definitions.signature_compat import in_words
 from callboard.core.durable.sleepers import describe_asleep, describe_steps_asleep
 from callboard.core.error_record import UNREADABLE, read_error
+from callboard.core.leader.holds import Holds, was_held
 from callboard.core.leader.isolation import ALONE_S
 from callboard.core.leader.outliers import queues_of, without
 from callboard.core.leader.unroutable import awaited, is_unroutable, missing, serves, takes, unroutable_list
@@ -68,6 +69,7 @@ class WaitContext:
         follows: The key for which the job was prefetched and which it does not hold yet; otherwise empty.
         hints: False omits what the dashboard shows by other means: commands to type, the parent, "it does not wait".
         outliers: The pools that get only trial jobs.
+        holds: The names whose jobs are held.
         stall: For a job that is due, its queue's stall, if any.
     """
 
@@ -89,6 +91,7 @@ class WaitContext:
     hints: bool = True
     outliers: tuple[Outlier, ...] = ()
     stall: Stall | None = None
+    holds: Holds = field(default_factory=Holds)
 
 
 class Reason(NamedTuple):
@@ -106,7 +109,7 @@ class Reason(NamedTuple):
 def why(job: JobRecord, context: WaitContext) -> Reason:
     """Explain what a job is waiting for, or that it is not waiting."""
     reason = _BY_STATE[job.state](job, context) if context.asleep is None else _asleep(context.asleep, context)
-    reason = _prefetched(job, context, reason)
+    reason = _with_hold(job, context, _prefetched(job, context, reason))
     besides = describe_steps_asleep(context.steps_asleep, context.now_ms, hints=context.hints)
     if context.stall is not None and reason.code in _STARTS_SOON:
         reason = Reason("stalled", str(context.stall))
@@ -200,9 +203,35 @@ def _returned(run: RunRecord, left_ms: int) -> Reason | None:
     return None
 
 
+def _with_hold(job: JobRecord, context: WaitContext, reason: Reason) -> Reason:
+    """Name the hold that keeps a job waiting, or will once it has nothing else to wait for."""
+    if job.state not in {JobState.WAITING, JobState.DELAYED, JobState.READY} or (hold := _hold(job, context)) is None:
+        return reason
+    if was_held(job) or reason.code in {*_STARTS_SOON, "known_elsewhere"}:
+        return hold
+    return reason._replace(sentence=f"{reason.sentence}. Besides, {hold.sentence}")
+
+
+def _hold(job: JobRecord, context: WaitContext) -> Reason | None:
+    holds = context.holds
+    if (name := holds.pause_of(job.name)) is not None:
+        hint = f"; `callboard resume --name {name}` lets them go on" if context.hints else ""
+        return Reason("paused", f"{name} jobs are paused{hint}")
+    if (breaker := holds.breaker_of(job.name)) is None or not holds.stops(job):
+        return None
+    left_ms = breaker.trial_ms - context.now_ms
+    trial = f"in {span(left_ms)}" if left_ms > 0 else "as soon as possible"
+    hint = f"; `callboard resume --name {job.name}` releases them now" if context.hints else ""
+    return Reason(
+        "held",
+        f"{job.name} jobs keep failing, so their retries are held until one completes (this one's attempt "
+        f"{job.attempts} failed{_because(job)}). One of them is tried {trial}{hint}",
+    )
+
+
 def _delayed(job: JobRecord, context: WaitContext) -> Reason:
     if is_unroutable(job.list_name):
-        return _unroutable(job, context)
+        return _released(job, context) if was_held(job) else _unroutable(job, context)
     left_ms = job.due_ms - context.now_ms
     if left_ms > 0:
         if job.history and (reason := _returned(job.history[-1], left_ms)):
@@ -220,6 +249,10 @@ def _delayed(job: JobRecord, context: WaitContext) -> Reason:
         f"it has been due for {span(-left_ms)} and the leader has not moved it yet: many due jobs are before "
         "it, or the leader is stuck; see `callboard status`",
     )
+
+
+def _released(job: JobRecord, context: WaitContext) -> Reason:
+    return _no_leader(job, context) or Reason("due", "it was held, and the leader is about to release it")
 
 
 def _how_delayed(job: JobRecord) -> str:

@@ -183,7 +183,7 @@ class FakeHost:
         self.executors = {}
 
     def start(self, _on_progress=None):
-        return tuple(JobSpec(name) for name in self.names)
+        return tuple(JobSpec(name, circuit_breaker=name == "mail") for name in self.names)
 
     def executor(self, pool, slots):
         self.executors[pool] = FakeExecutor(self, pool, slots)

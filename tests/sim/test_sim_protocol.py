@@ -104,7 +104,7 @@ def test_every_promise_holds_while_an_operator_acts_at_random():
 @pytest.mark.slow
 def test_the_operator_takes_each_action():
     happened = sum(map(happened_in, filter(has_locks, range(100))), Counter())
-    commands = ("SetPaused", "StopKey", "SetKeyLimit", "CancelJob", "RescheduleJob", "Scale", "DrainNode")
+    commands = ("SetPaused", "PauseName", "StopKey", "SetKeyLimit", "CancelJob", "RescheduleJob", "Scale", "DrainNode")
     needed = (*(f"orders {command}" for command in commands), "is confirmed", "deploys", "does not define")
     needed += ("has rescheduled", "is refused")
     assert [what for what in needed if not happened[what]] == []

@@ -277,6 +277,7 @@ class PoolJobs:
                 float(duration_s),
                 result,
                 state,
+                bool(asks_retry),
             ] if EndKind.COMPLETED <= kind <= EndKind.ASLEEP:
                 entry = link.work.jobs.one(index)
                 if entry is None:
@@ -299,6 +300,7 @@ class PoolJobs:
                         duration_s,
                         _result(result),
                         _state(state),
+                        asks_retry,
                     )
                 self.others.append(end)
                 return None if end.kind is EndKind.CANCELLED and not cancelled else end  # a Discard left nothing

@@ -22,6 +22,7 @@ class Ending(NamedTuple):
     snooze_s: float | None = None
     result: bytes | None = None
     state: StateSave | None = None
+    asks_retry: bool = False
 
 
 def unfit(job: TakenJob, need: str, error: ErrorRecord) -> Ending:

@@ -85,7 +85,7 @@ def _judge(run: Run, error: BaseException) -> Ending:
         record, error = record._replace(message=f"{run.stopped} ({in_a_line(error)})"), run.stopped
     if isinstance(error, TimeLimitExceeded):
         return Ending(EndKind.TIMED_OUT, record._replace(kind="Timeout"), retry_after_s=retry_after_s)
-    return Ending(EndKind.RAISED, record, retry_after_s=retry_after_s)
+    return Ending(EndKind.RAISED, record, retry_after_s=retry_after_s, asks_retry=isinstance(error, RetryLater))
 
 
 def _check_throttled_key(key: object, keys: Sequence[str]) -> None:

@@ -23,6 +23,7 @@ from .limit_checks import LimitChecks
 from .lock_checks import LockChecks
 from .locked_jobs import ADDED
 from .outliers import Outage
+from .provider import Provider
 from .sleeper_checks import SleeperChecks
 from .snapshots import RowSnapshot, snapshot_of, touched
 from .unique_checks import UniqueChecks
@@ -95,6 +96,7 @@ class Checks:
         self._nodes: dict[SessionId, str] = {}
         self.flows = FlowChecks(store, self.rows, self.need)
         self.outage = Outage(world, self.need)
+        self.provider = Provider(world, self.rows, self.need)
         self.limits = LimitChecks(store, self.rows, self.need)
         self.entities = EntityChecks(store, self.rows, self.need)
         self.sleepers = SleeperChecks(world, self.need)
@@ -539,6 +541,8 @@ def _finished(
         _cut_off(checks, old, job_id)
         return old.state in HELD and new.state in {S.READY, S.CANCELLED} and _same_counters(old, new)
     if kind is OutcomeKind.NOT_KNOWN:
+        if any(outcome.error for outcome in outcomes if outcome.held.id == job_id):  # it is held, and frees its keys
+            checks.locks.gives_up_place(job_id)
         return old.token not in checks.starts and new.state in {S.DELAYED, S.CANCELLED} and _same_counters(old, new)
     if kind is OutcomeKind.ASLEEP:
         pardoned = cancelled or _same_counters(old._replace(losses=0, doubts=0), new)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.core.messages import SetPaused, StopKey
+from callboard.core.messages import PauseName, SetPaused, StopKey
 from callboard.core.records import JobState
 from callboard.core.storage.key_lists import tenant_and_keys
 
@@ -20,19 +20,19 @@ if TYPE_CHECKING:
 
 
 class CommandChecks:
-    """The checker of paused queues, stopped keys and rescheduled jobs."""
+    """The checker of paused queues and names, stopped keys and rescheduled jobs."""
 
     def __init__(self, rows: Mapping[str, RowSnapshot], need: Callable[..., None]) -> None:
         self._rows = rows
         self._need = need
-        self._in_effect: dict[SetPaused | StopKey, set[Token | None]] = {}
+        self._in_effect: dict[SetPaused | PauseName | StopKey, set[Token | None]] = {}
         self._due_ms: dict[str, int] = {}
 
-    def confirmed(self, command: SetPaused | StopKey) -> None:
+    def confirmed(self, command: SetPaused | PauseName | StopKey) -> None:
         """Record that a command has returned. It spares jobs with a start time, which some get just before starting."""
         self._in_effect[command] = {row.token for row in self._rows.values() if row.started}
 
-    def lifted(self, command: SetPaused | StopKey) -> None:
+    def lifted(self, command: SetPaused | PauseName | StopKey) -> None:
         """Record that the operator is about to undo a command."""
         self._in_effect.pop(command, None)
 
@@ -50,7 +50,13 @@ class CommandChecks:
     def started(self, job: NewJob, token: Token, now_ms: int) -> None:
         """Check the start of a run."""
         self._need(now_ms >= self._due_ms.get(job.id, 0), "{} starts before its new time", job.id)
-        _, keys = tenant_and_keys(job.key_spec)
         for command, spared in self._in_effect.items():
-            applies = command.queue == job.queue if isinstance(command, SetPaused) else command.key in keys
-            self._need(not applies or token in spared, "{} starts despite {}", job.id, command)
+            self._need(not _covers(command, job) or token in spared, "{} starts despite {}", job.id, command)
+
+
+def _covers(command: SetPaused | PauseName | StopKey, job: NewJob) -> bool:
+    if isinstance(command, SetPaused):
+        return command.queue == job.queue
+    return (
+        command.name == job.name if isinstance(command, PauseName) else command.key in tenant_and_keys(job.key_spec)[1]
+    )

@@ -46,7 +46,7 @@ def run(node: NodeContext, job: TakenJob, alive: Callable[[], bool]) -> Code:
     rng = node.world.random
     if code := {sleepers.SLEEPER: sleepers.wait_and_nap, ENTRY: entities.add_entry}.get(job.name):
         return (yield from sleepers.run(node, job, alive, code))
-    if node.checks.outage.fails(node.name, job):
+    if node.checks.outage.fails(node.name, job) or node.checks.provider.fails(job):
         return RunEnd(job.token, EndKind.RAISED, ErrorRecord("OSError", "planned")) if alive() else None
     short = _DURATIONS_S.get(job.name, (0.002, 0.05, 0.3, 1.0))
     yield Sleep(rng.uniform(1.0, 12.0) if job.name == "long" else rng.choice(short))

@@ -133,7 +133,7 @@ class LockChecks:
             self._jobs[job_id].has_place = False
 
     def gives_up_place(self, job_id: str) -> None:
-        """Record that the operator reschedules a job, so that others may pass it."""
+        """Record that a job is rescheduled or held, so that others may pass it."""
         if job_id in self._jobs:
             self._jobs[job_id].has_place = False
 

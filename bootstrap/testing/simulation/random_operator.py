@@ -11,11 +11,22 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from callboard.actors.admin.commands import execute
 from callboard.core.errors import Conflict
 from callboard.core.lifecycle import LIVE
-from callboard.core.messages import CancelJob, Done, DrainNode, RescheduleJob, Scale, SetKeyLimit, SetPaused, StopKey
+from callboard.core.messages import (
+    CancelJob,
+    Done,
+    DrainNode,
+    PauseName,
+    RescheduleJob,
+    Scale,
+    SetKeyLimit,
+    SetPaused,
+    StopKey,
+)
 from callboard.core.records import JobState
 from callboard.core.storage.key_lists import tenant_and_keys
 
-from .locked_jobs import LIMITS
+from .limited_jobs import BRIEF
+from .locked_jobs import LIMITS, UPDATE
 from .world import Process, ServerCall, Sleep
 
 if TYPE_CHECKING:
@@ -73,6 +84,7 @@ class RandomOperator:
         names = list(self._nodes)
         targets: dict[Callable[[str], None], Sequence[str]] = {
             self._pause: "aab",
+            self._pause_name: (UPDATE, UPDATE, BRIEF, "flaky"),
             self._stop_key: self._keys,
             self._change_limit: self._keys,
             self._cancel: self._keys,
@@ -102,6 +114,10 @@ class RandomOperator:
         self._await_prefetched(lambda job: job.queue == queue)
         self._block(SetPaused(queue, paused=True), SetPaused(queue, paused=False))
 
+    def _pause_name(self, name: str) -> None:
+        self._await_prefetched(lambda job: job.name == name)
+        self._block(PauseName(name), PauseName(name, paused=False))
+
     def _stop_key(self, key: str) -> None:
         self._await_prefetched(lambda job: key in tenant_and_keys(job.key_spec)[1])
         self._block(StopKey(key), StopKey(key, stopped=False))
@@ -117,7 +133,7 @@ class RandomOperator:
             before = prefetched
             self._sleep(0.05)
 
-    def _block(self, command: SetPaused | StopKey, undo: Message) -> None:
+    def _block(self, command: SetPaused | PauseName | StopKey, undo: Message) -> None:
         warning = self._order(command).text
         self._world.tell("user", "is warned" if warning else "is confirmed", command)
         if not warning:

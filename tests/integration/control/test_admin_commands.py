@@ -16,6 +16,7 @@ from callboard.control.commands import this_user
 from callboard.control.socket_client import SocketClient
 from callboard.core.cluster.frames import frame
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
+from callboard.core.leader.stored_holds import read_holds
 from callboard.core.limits.stored_admission import read_key_limits
 from callboard.core.messages import ADMIN_COMMANDS, AskStatus, Done, OrderGiven, RetryJobs, encode_message
 from callboard.core.records import NewJob, ScheduleRow
@@ -27,6 +28,7 @@ from callboard.messages import PushJobs, SetPaused
 COMMANDS = {
     "Scale": ("scale emails 3 --node n1", {"queue": "emails", "slots": 3, "of_node": "n1"}),
     "SetPaused": ("pause later", {"queue": "later", "paused": True}),
+    "PauseName": ("pause --name report", {"name": "report", "paused": True}),
     "RescheduleJob": ("reschedule waits --in 1h", {"job": "waits", "delay_s": 3600.0}),
     "CancelJob": ("cancel waits", {"job": "waits"}),
     "PurgeQueue": ("purge later", {"queue": "later", "count": 1}),
@@ -56,6 +58,7 @@ COMMANDS = {
 SEEN = {
     "Scale": lambda client: [pool.slots for pool in client.status().nodes[0].pools] in ([3], []),
     "SetPaused": lambda client: client.status().paused == ("later",),
+    "PauseName": lambda client: list(read_holds(client.store).paused) == ["report"],
     "RescheduleJob": lambda client: client.store.job("waits").state.name == "DELAYED",
     "CancelJob": lambda client: client.store.job("waits").state.name == "CANCELLED",
     "PurgeQueue": lambda client: client.store.job("to-purge") is None,

@@ -30,7 +30,7 @@ local function apply_move(i, r)
   -- As `delay_of`.
   local delay = WHAT[i] == E_ADMIT and POSITIONS[i] ~= 0 and math.min(0, POSITIONS[i] - NOW) or DELAYS[i]
   if WHAT[i] == E_BEGIN and POSITIONS[i] ~= 0 then delay = math.max(0, POSITIONS[i] - NOW) end
-  if WHAT[i] == E_RESCHEDULE and POSITIONS[i] ~= 0 then delay = math.max(0, POSITIONS[i] - NOW) end
+  if WHAT[i] == E_RESCHEDULE and POSITIONS[i] ~= 0 then delay = POSITIONS[i] - NOW end
   if r.is_new then
     ready = ready + release(r, NOW + delay)
   elseif move(r, WHAT[i], delay, ERRORS[i], '', JOINS[i], POSITIONS[i]) == READY then
