@@ -100,13 +100,11 @@ def check_command(message: Message) -> None:
                 name_of(node, "node")
         case SetPaused(queue=queue) | PurgeQueue(queue=queue) | SetHours(queue=queue):
             name_of(queue, "queue")  # hours are checked where they are read: `core.scheduling.opening_hours.parse`
-        case PauseName(name):
-            name_of(name, "name")
+        case RescheduleJob():
+            _check_reschedule(message)
         case PurgeTenant(queue, tenant):
             name_of(queue, "queue")
             text(tenant, "tenant", KEY_MAX)
-        case RescheduleJob():
-            _check_reschedule(message)
         case CancelJob(name) | RetryFailed(name) | RemoveSchedule(name) | RunSchedule(name) | PauseSchedule(name):
             _check_ids(name)
         case _:
@@ -121,8 +119,8 @@ def _check_other(message: Message) -> None:
             _check_stop(message)
         case SetKeyLimit():
             _check_key(message)
-        case DrainNode(node):
-            name_of(node, "node")
+        case DrainNode(name) | PauseName(name):
+            name_of(name, "node" if isinstance(message, DrainNode) else "name")
         case ForgetFailed(job_ids, queue):
             whole(len(job_ids or ()), "the number of jobs", 0, FORGET_MAX)
             _check_ids(*(job_ids or ()))

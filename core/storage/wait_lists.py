@@ -5,7 +5,7 @@
 | `QUEUE` | ready | a slot | its rank |
 | `/alone QUEUE` | ready | a node that holds nothing else | its rank |
 | `/later` | delayed | its time | when it is due |
-| `/shelf QUEUE NAME MARK` | delayed | a node that knows it | its push |
+| `/shelf QUEUE NAME MARK` | delayed | a node that knows it, or the end of a hold | its push |
 | `/wait gate …` | waiting | its keys, or its tenant's turn: `core/storage/key_lists.py` | priority, then time |
 | `/wait job flow QUEUE` | waiting | its steps: it is a workflow's own job | its push |
 | `/wait job step QUEUE` | waiting | the steps before it; a fork, its history | its push |

@@ -19,7 +19,7 @@ SEEDS = list(filter(has_provider, range(500)))
 CALM_SEEDS = [seed for seed in SEEDS if seed % 5 == 0]
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_every_job_outlasts_the_outage():
     simulation = simulate(CALM_SEEDS[0])
     mails = [row for job_id, row in simulation.checks.rows.items() if job_id.startswith("mail")]
@@ -49,6 +49,7 @@ def a_pause_awaits_no_node(patch):
 MUTANTS = (nodes_hold_nothing, no_job_is_tried, a_pause_awaits_no_node)
 
 
+@pytest.mark.weekly
 @each(MUTANTS)
 def test_the_mutant_is_caught(mutant, monkeypatch, cache):
     seeds = list(filter(has_locks, range(500))) if mutant is a_pause_awaits_no_node else CALM_SEEDS

@@ -1,4 +1,4 @@
-"""docs/production/bad-deploy.md on a shop with 100 orders in flight: none is refunded, and each ships once."""
+"""docs/production/bad-deploy.md, by hand, on a shop with 100 orders in flight: none is refunded, each ships once."""
 
 from __future__ import annotations
 
@@ -50,7 +50,8 @@ def ship(order):
 def refund(order: int):
     book("refund", order)
 
-@callboard.job(queue="orders", strict=True, compensate_on=callboard.PermanentError, retry_after=0.1)
+@callboard.job(queue="orders", strict=True, compensate_on=callboard.PermanentError, retry_after=0.1,
+               circuit_breaker=False)
 def fulfil(order: int):
     job = callboard.current_job()
     job.compensate("refund", refund.bind(order))
