@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import threading
 from collections import deque
-from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
@@ -22,7 +21,7 @@ from callboard.core.durable.history_format import last_calls
 from callboard.core.durable.sent_records import RECORD_MAX_BYTES, Sent, SentRecords, pack_returned
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Sequence
+    from collections.abc import Sequence
 
     from callboard.backends.durable.run_state import RunState
     from callboard.core.context import JobContext
@@ -47,14 +46,24 @@ class Repeat(NamedTuple):
         )
 
 
-class _Block(NamedTuple):
-    """A call that is being recorded, and the names of its jobs that have neither an id nor a unique key."""
+class Recording:
+    """Encloses a call, whose own pushes get no records. It yields the names that `note_keyless` gets meanwhile."""
 
-    owner: PushesBetweenSteps
-    repeatable: set[str]
+    __slots__ = ("_mark", "owner", "repeatable")
+
+    def __init__(self, owner: PushesBetweenSteps) -> None:
+        self.owner = owner
+        self.repeatable: set[str] = set()
+
+    def __enter__(self) -> set[str]:
+        self._mark = _block.set(self)
+        return self.repeatable
+
+    def __exit__(self, *_: object) -> None:
+        _block.reset(self._mark)
 
 
-_block: Final[ContextVar[_Block | None]] = ContextVar("callboard_recorded_push", default=None)
+_block: Final[ContextVar[Recording | None]] = ContextVar("callboard_recorded_push", default=None)
 
 
 class PushesBetweenSteps:
@@ -69,7 +78,7 @@ class PushesBetweenSteps:
         self._lock = threading.Lock()
         self.is_read = is_first_run
         self._stored = SentRecords({})
-        self._new = deque[Sent]()
+        self._new = deque[tuple[str, bytes, object]]()
         self._keyless: set[tuple[str, str]] = set()  # of the new ones: the call before, and the job's name
         self._unrecorded: dict[str, None] = {}
 
@@ -128,14 +137,9 @@ class PushesBetweenSteps:
         """Use up the next record of such a push, and return what its call returned. None if none is left."""
         return self._stored.take(place, digest)
 
-    @contextmanager
-    def recording(self) -> Generator[set[str]]:
-        """Enclose a call, whose own pushes get no records. Yield the names that `note_keyless` gets meanwhile."""
-        mark = _block.set(block := _Block(self, set()))
-        try:
-            yield block.repeatable
-        finally:
-            _block.reset(mark)
+    def recording(self) -> Recording:
+        """Return the context manager for a call that pushes."""
+        return Recording(self)
 
     def note_keyless(self, name: str) -> None:
         """Note a push that has no id or unique key to stop its repeat."""
@@ -148,8 +152,9 @@ class PushesBetweenSteps:
         """Record pushes that have taken effect. Those without a digest, or beyond the limit, are repeated."""
         with self._lock:
             count = max(0, min(self.room, len(digests), len(returned)))
-            self._new.extend(map(Sent, [place] * count, digests, returned))
-            self._keyless.update((place, name) for name in keyless)
+            self._new += zip([place] * count, digests, returned, strict=False)
+            for name in keyless:
+                self._keyless.add((place, name))
             if count < len(returned):
                 self._unrecorded |= dict.fromkeys(keyless)
 
@@ -159,7 +164,7 @@ class PushesBetweenSteps:
             new, self._new = self._new, deque()
             keyless, self._keyless = self._keyless, set()
             unrecorded, self._unrecorded = self._unrecorded, {}
-            packed = [one._replace(returned=pack_returned(one.returned)) for one in new]
+            packed = [Sent(place, digest, pack_returned(returned)) for place, digest, returned in new]
             fitting = [one for one in packed if len(one.returned) <= RECORD_MAX_BYTES]
             for key, data in self._stored.entries_for(fitting):
                 steps.history.add(key, data)

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from callboard.core.errors import Conflict, Duplicate
 from callboard.core.job import job_here
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 
     from callboard.backends.durable.pushes_between_steps import PushesBetweenSteps
+    from callboard.core.context import JobContext
     from callboard.pushes.deferred import Transaction
 
 T = TypeVar("T")
@@ -22,9 +22,22 @@ _DIGEST_BYTES: Final = 8
 def _pushes_here() -> PushesBetweenSteps | None:
     if (caller := job_here()) is None or caller.steps_of is None:
         return None
-    from callboard.backends.durable.job_steps import pushes_of_run  # noqa: PLC0415 - only jobs get here
+    return _load_engine()(caller)
 
-    return pushes_of_run(caller)
+
+@cache
+def _load_engine() -> Callable[[JobContext], PushesBetweenSteps]:
+    """Import what only jobs need. An import statement in each push would take longer than its digest."""
+    from callboard.backends.durable.job_steps import pushes_of_run  # noqa: PLC0415 - see above
+
+    return pushes_of_run
+
+
+@cache
+def _load_hash(*, is_failed_hook: bool) -> Callable[[bytes], Any]:
+    from hashlib import blake2s  # noqa: PLC0415 - keeps a producer's import fast
+
+    return partial(blake2s, digest_size=_DIGEST_BYTES, person=b"failed" if is_failed_hook else b"")
 
 
 def record_repeatable(name: str) -> None:
@@ -46,11 +59,9 @@ class Once:
     """
 
     def __init__(self, pushes: PushesBetweenSteps) -> None:
-        from hashlib import blake2s  # noqa: PLC0415 - keeps a producer's import fast
-
         self._pushes, self._place = pushes, pushes.place
-        self._hash = partial(blake2s, digest_size=_DIGEST_BYTES, person=b"failed" if pushes.is_failed_hook else b"")
-        self._pack = _packer()
+        self._hash = _load_hash(is_failed_hook=pushes.is_failed_hook)
+        self._pack = _load_packer()().pack
 
     def read(self) -> None:
         """Load the records of earlier runs now. The other methods do so otherwise. Raises store errors."""
@@ -65,29 +76,22 @@ class Once:
     def _record(
         self, digests: Sequence[bytes], returned: Sequence[object], keyless: set[str], transaction: Transaction | None
     ) -> None:
-        record = partial(self._pushes.record, self._place, digests, returned, keyless)
         if transaction is None:
-            record()
+            self._pushes.record(self._place, digests, returned, keyless)
         else:
-            transaction.after_commit(record)
-
-    @contextmanager
-    def _recording(self, digest: bytes, transaction: Transaction | None) -> Generator[set[str]]:
-        """Enclose one write, and record its Conflict. A job that catches that must get it in its replays too."""
-        with self._pushes.recording() as keyless:
-            try:
-                yield keyless
-            except Conflict as error:
-                self._record([digest], [_as_record(error)], keyless, transaction)
-                raise
+            transaction.after_commit(partial(self._pushes.record, self._place, digests, returned, keyless))
 
     def write(self, what: object, write: Callable[[], T], transaction: Transaction | None = None) -> T:
         """Make a write that returns plain data, unless an earlier run has. It counts once `transaction` commits."""
         self._pushes.read()
         if earlier := self._pushes.earlier(self._place, digest := self._digest(what)):
             return cast("T", _replayed(earlier[0]))
-        with self._recording(digest, transaction) as keyless:
-            returned = write()
+        with self._pushes.recording() as keyless:
+            try:
+                returned = write()
+            except Conflict as error:  # a job that catches it must get it in its replays too
+                self._record([digest], [_as_record(error)], keyless, transaction)
+                raise
         self._record([digest], [returned], keyless, transaction)
         return returned
 
@@ -100,8 +104,12 @@ class Once:
             await to_thread(self._pushes.read)
         if earlier := self._pushes.earlier(self._place, digest):
             return cast("T", _replayed(earlier[0]))
-        with self._recording(digest, None) as keyless:
-            returned = await write()
+        with self._pushes.recording() as keyless:
+            try:
+                returned = await write()
+            except Conflict as error:  # as in `write`
+                self._record([digest], [_as_record(error)], keyless, None)
+                raise
         self._record([digest], [returned], keyless, None)
         return returned
 
@@ -162,15 +170,14 @@ def _replayed(record: object) -> Any:
             return record
 
 
-def _packer() -> Callable[[object], bytes]:
-    """Return a function that gives equal values equal bytes, in any process."""
-    import msgpack  # noqa: PLC0415 - see `Once`
+@cache
+def _load_packer() -> Callable[[], Any]:
+    """Return the factory of packers that give equal values equal bytes, in any process."""
+    import msgpack  # noqa: PLC0415 - keeps a producer's import fast
 
     from callboard.core.codec import SMALL  # noqa: PLC0415 - likewise
 
-    return cast(
-        "Callable[[object], bytes]", msgpack.Packer(default=_plain, unicode_errors="surrogatepass", **SMALL).pack
-    )
+    return partial(msgpack.Packer, default=_plain, unicode_errors="surrogatepass", **SMALL)
 
 
 def _plain(value: Any) -> object:
@@ -180,7 +187,7 @@ def _plain(value: Any) -> object:
 
     kind: Any = value.__class__
     if isinstance(value, set | frozenset):  # their order differs between processes
-        return sorted(map(_packer(), cast("set[object]", value)))
+        return sorted(map(_load_packer()().pack, cast("set[object]", value)))
     if (converter := converter_for(kind)) is not None:
         return [kind.__name__, converter.encode(value)]
     if hasattr(kind, "__dataclass_fields__") or hasattr(kind, "__pydantic_fields__"):
