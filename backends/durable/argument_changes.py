@@ -15,9 +15,11 @@ import threading
 import zlib
 from collections import Counter
 from dataclasses import dataclass
+from functools import cache, partial
 from operator import is_
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.backends.durable.argument_copies import Block, copy_blocks
 from callboard.backends.durable.argument_data import (
     MISSING,
     SCALARS,
@@ -30,13 +32,14 @@ from callboard.backends.durable.argument_data import (
     part_of,
     set_part,
     shape_of,
+    shape_of_class,
 )
 from callboard.backends.durable.object_changes import NotRestorable
 from callboard.core.durable.step_arguments import checksums, own_id
 from callboard.core.errors import CodecError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 STORED_MAX_BYTES: Final = 180 << 10
 """The compressed size of one step's changes. With a transactional step's result, they still fit into a page."""
@@ -96,10 +99,14 @@ def _inner(contents: Contents) -> Sequence[tuple[Any, Any]]:
 
 
 class WatchedArguments:
-    """The arguments of one run's steps. Thread-safe."""
+    """The arguments of one run's steps. Thread-safe.
+
+    Most steps change nothing, so an argument is first copied in blocks. Only a change makes a `_Copy` of each part.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
+        self._blocks: dict[int, list[Block]] = {}  # by the argument's id, while there are no copies
         self._copies: dict[int, _Copy] = {}
         self._open = Counter[int]()  # the running attempts that have each argument
         self._early: list[tuple[Mapping[str, object], list[Change]]] = []
@@ -108,34 +115,55 @@ class WatchedArguments:
         """Copy the arguments of an attempt that begins."""
         with self._lock:
             for value in arguments.values():
-                self._copy([value], frozenset({id(value)}), is_shared=False)
-            self._open.update(map(id, arguments.values()))
+                if self._copies:
+                    self._copy(copy_blocks([value]), frozenset({id(value)}), is_shared=False)
+                elif id(value) not in self._blocks:
+                    self._blocks[id(value)] = copy_blocks([value])
+                self._open[id(value)] += 1
 
-    def _copy(self, values: list[Any], roots: frozenset[int], *, is_shared: bool) -> None:
-        """Copy all that these values lead to, unless a running attempt has a copy."""
-        seen, copies = set[int](), self._copies
-        for value in values:  # it grows
-            if (key := id(value)) in seen:
-                continue
-            seen.add(key)
-            if key in copies and self._is_in_use(copies[key]):
-                copies[key].roots |= roots
-                values += [part for _, part in _inner(contents_of(value) or [])]
-            elif (contents := contents_of(value)) is not None:
-                copies[key] = _Copy(value, contents, roots, is_shared, inner := _inner(contents))
-                if inner:
-                    values += [part for _, part in inner]
+    def _copy(self, blocks: Iterable[Block], roots: frozenset[int], *, is_shared: bool) -> None:
+        """Keep a copy of each container of these blocks, unless a running attempt has one."""
+        for block in blocks:
+            for value, contents in block.contents():
+                if (copy := self._copies.get(id(value))) is not None and self._is_in_use(copy):
+                    copy.roots |= roots
+                else:
+                    self._copies[id(value)] = _Copy(value, contents, roots, is_shared, _inner(contents))
 
     def _is_in_use(self, copy: _Copy) -> bool:
         return not self._open.keys().isdisjoint(copy.roots)
 
+    def _copies_to_compare(self, own: Counter[int]) -> Mapping[int, _Copy]:
+        """Return the copies for an attempt that has these arguments. One that runs alone needs only a part."""
+        if self._blocks and own == self._open:
+            return {
+                id(value): _Copy(value, contents, frozenset(), is_shared=False, inner=_inner(contents))
+                for blocks in self._blocks.values()
+                for block in blocks
+                if block.kinds or block.has_changed()
+                for value, contents in block.contents()
+            }
+        for root, blocks in self._blocks.items():
+            self._copy(blocks, frozenset({root}), is_shared=False)
+        self._blocks = {}
+        return self._copies
+
+    def unchanged(self, arguments: Mapping[str, object]) -> dict[str, bool]:
+        """Return the arguments that surely are as they were, each with True if it holds nothing but data."""
+        with self._lock:
+            return {
+                name: all(shape_of_class(kind) for block in blocks for kind in block.kinds)
+                for name, value in arguments.items()
+                if (blocks := self._blocks.get(id(value))) and not any(map(Block.has_changed, blocks))
+            }
+
     def changes(self, arguments: Mapping[str, object], *, are_stored: bool) -> Changes:
         """Return an attempt's changes. If they `are_stored`, the attempts beside it don't report them again."""
         with self._lock:
-            found = _Comparison(self._copies, arguments)
+            own = Counter(map(id, arguments.values()))
+            found = _Comparison(self._copies_to_compare(own), arguments)
             if not found.changed:
                 return Changes([], {}, is_shared=False)
-            own = Counter(map(id, arguments.values()))
             has_others = any(self._open[root] > own[root] for copy, _ in found.changed for root in copy.roots)
             is_shared = has_others or any(copy.is_shared for copy, _ in found.changed)
             changes = Changes(found.changes(), found.ids(), is_shared)
@@ -143,7 +171,7 @@ class WatchedArguments:
                 self._copies[id(copy.value)] = new = _Copy(
                     copy.value, contents, copy.roots, is_shared=True, inner=_inner(contents)
                 )
-                self._copy([part for _, part in new.inner], copy.roots, is_shared=True)
+                self._copy(copy_blocks([part for _, part in new.inner]), copy.roots, is_shared=True)
             return changes
 
     def end(self, arguments: Mapping[str, object]) -> None:
@@ -152,7 +180,8 @@ class WatchedArguments:
             for root in map(id, arguments.values()):
                 self._open[root] -= 1
                 if not self._open[root]:
-                    del self._open[root]
+                    self._open.pop(root)
+                    self._blocks.pop(root, None)
             if not self._open:
                 self._copies = {}
                 return
@@ -251,7 +280,9 @@ def _is_object(value: object) -> bool:
 
 def _is_plain_data(contents: Contents) -> bool:
     """Return True for a container that has data, and so is no cache or pool of objects."""
-    return bool(contents) and not any(_is_object(part) for _, part in _inner(contents))
+    parts = [part for block in copy_blocks([contents]) if block.kinds for part in block.parts]
+    one_of_each = dict(zip(map(type, parts), parts, strict=True))
+    return bool(contents) and not any(map(_is_object, one_of_each.values()))
 
 
 def _mark(value: object) -> str:
@@ -265,21 +296,25 @@ def _marks(values: Sequence[object]) -> int:
     return zlib.crc32(" ".join(map(_mark, values)).encode())
 
 
-def _new_value(value: object, encoder: Encoder, *, is_object: bool) -> Change:
+def _new_value(value: object, encoder: Encoder, is_object: Callable[[], bool]) -> Change:
     try:
         return {"to": encoder.encode(value)}
     except NotRestorable as error:
-        return {"lost": str(error), "is_object": is_object}
+        return {"lost": str(error), "is_object": is_object()}
 
 
 def _of_keys(owner: object, old: dict[Any, Any], new: dict[Any, Any], encoder: Encoder) -> Iterator[Change]:
     shape = shape_of(owner)
-    takes_objects = shape == "record" or not _is_plain_data(old)
+    takes_objects = cache(lambda: shape == "record" or not _is_plain_data(old))
+
+    def is_place_for_object(was: object) -> bool:
+        return was is None or (takes_objects() and (was is MISSING or _is_object(was)))
+
     for key in old | new:
         was, now = old.get(key, MISSING), new.get(key, MISSING)
         if not _is_same(was, now):
-            is_object = takes_objects and (was is MISSING or was is None or _is_object(was))
-            yield {"key": encode_key(key), "was": _mark(was), **_new_value(now, encoder, is_object=is_object)}
+            value = _new_value(now, encoder, partial(is_place_for_object, was))
+            yield {"key": encode_key(key), "was": _mark(was), **value}
     if shape == "mapping" and [key for key in old | new if key in new] != list(new):
         yield {"order": list(map(encode_key, new))}
 
@@ -290,7 +325,7 @@ def _of_items(old: list[Any], new: list[Any], encoder: Encoder) -> Iterator[Chan
     tail = next((at for at in range(shorter - start) if not _is_same(old[-1 - at], new[-1 - at])), shorter - start)
     end, added = len(old) - tail, new[start : len(new) - tail]
     if added or start < end:
-        value = _new_value(added, encoder, is_object=bool(old) and not _is_plain_data(old))
+        value = _new_value(added, encoder, lambda: bool(old) and not _is_plain_data(old))
         yield {"start": start, "end": end, "length": len(old), "was": _marks(old[start:end]), **value}
 
 

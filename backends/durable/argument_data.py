@@ -26,17 +26,19 @@ MISSING: Final[Any] = object()
 """The value of a key that is not there."""
 _SEQUENCES: Final[dict[str, Any]] = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
 _MAPPINGS: Final[dict[str, Any]] = {"dict": dict, "Counter": Counter, "OrderedDict": OrderedDict}
+_FACTORIES: Final[dict[str, Any]] = {**_SEQUENCES, **_MAPPINGS, "int": int, "float": float, "str": str}
 _FIELD_LISTS: Final = ("__dataclass_fields__", "__pydantic_fields__", "__struct_fields__", "__attrs_attrs__")
 
 
 def shape_of(value: object) -> Shape:
     """Return how a value holds its data, or an empty string if it is not looked into."""
     kind: Any = type(value)
-    return _shape(kind)
+    return shape_of_class(kind)
 
 
 @lru_cache(maxsize=1_024)
-def _shape(kind: Any) -> Shape:
+def shape_of_class(kind: Any) -> Shape:
+    """Do as `shape_of` for the instances of a class."""
     if kind is SimpleNamespace or any(hasattr(kind, name) for name in _FIELD_LISTS):
         return "" if hasattr(kind, "_sa_class_manager") else "record"
     if kind not in (list, tuple, deque, set, dict, defaultdict, Counter, OrderedDict) and is_library(kind):
@@ -55,12 +57,18 @@ def _declared(kind: Any) -> tuple[str, ...]:
     return (*getattr(kind, "__pydantic_fields__", ()), *getattr(kind, "__struct_fields__", ()))
 
 
+def fixed_fields(kind: Any) -> tuple[str, ...]:
+    """Return the fields of a record's class, or none if its instances may have further ones."""
+    is_open = hasattr(kind, "__pydantic_fields__") and getattr(kind, "model_config", {}).get("extra") == "allow"
+    return () if is_open else _declared(kind)
+
+
 def contents_of(value: Any) -> Contents | None:
     """Return a value's items or fields, or None if it is not looked into."""
     kind: Any = type(value)  # not isinstance: that would evaluate a lazy object
     if kind is dict or kind is list:  # the usual cases
         return value.copy()  # type: ignore[no-any-return]  # a call of `cast` would double its time
-    match _shape(kind):
+    match shape_of_class(kind):
         case "sequence":
             return list(value)
         case "mapping":
@@ -78,7 +86,9 @@ def _fields(record: Any) -> dict[str, Any]:
     if kind is SimpleNamespace:
         return dict(vars(record))
     fields = {name: part for name in _declared(kind) if (part := getattr(record, name, MISSING)) is not MISSING}
-    return fields | (record.__pydantic_extra__ or {}) if hasattr(kind, "__pydantic_fields__") else fields
+    return (
+        fields | (getattr(record, "__pydantic_extra__", None) or {}) if hasattr(kind, "__pydantic_fields__") else fields
+    )
 
 
 def part_of(owner: Any, key: Any) -> Any:
@@ -144,7 +154,7 @@ class Encoder:
             return ["missing"]
         if id(value) in self._numbers:
             return ["again", self._numbers[id(value)]]
-        if not _shape(kind) and kind is not frozenset and (leaf := _leaf(value)) is not None:
+        if not shape_of_class(kind) and kind is not frozenset and (leaf := _leaf(value)) is not None:
             return ["leaf", leaf]
         if (path := self._path_of(value)) is not None:
             return ["at", path]
@@ -158,10 +168,12 @@ class Encoder:
             return [kind.__name__, [self._encode(part) for part in list(value)]]
         if kind is deque:
             return ["deque", [self._encode(part) for part in list(value)], value.maxlen]
+        if kind is defaultdict and value.default_factory in _FACTORIES.values():
+            return ["defaultdict", self._container(value, dict)[1], value.default_factory.__name__]
         if kind in _MAPPINGS.values():
             return [kind.__name__, [[self._encode(key), self._encode(part)] for key, part in list(value.items())]]
         is_named_tuple = issubclass(kind, tuple) and hasattr(kind, "_make")
-        if (_shape(kind) == "record" or is_named_tuple) and lookup(name_of(kind)) is kind:
+        if (shape_of_class(kind) == "record" or is_named_tuple) and lookup(name_of(kind)) is kind:
             fields: Any = value._asdict() if is_named_tuple else _fields(value)
             return ["record", {name: self._encode(part) for name, part in fields.items()}, name_of(kind)]
         raise NotRestorable(f"a {kind.__name__} can't be stored")
@@ -212,11 +224,13 @@ class Decoder:
             case _:
                 raise NotRestorable("another program has written it")
 
-    def _container(self, tag: str, parts: Any, rest: list[Any]) -> object:
+    def _container(self, tag: str, parts: Any, rest: list[Any]) -> Any:
         if tag in _SEQUENCES:
             return _SEQUENCES[tag](map(self.decode, parts))
         if tag == "deque":
             return deque(map(self.decode, parts), *rest)
+        if tag == "defaultdict":
+            return defaultdict(_FACTORIES[rest[0]], self._container("dict", parts, []))
         if tag in _MAPPINGS:
             return _MAPPINGS[tag]({self.decode(key): self.decode(part) for key, part in parts})
         return _record(rest[0], {name: self.decode(part) for name, part in parts.items()})
@@ -228,7 +242,7 @@ def _record(name: str, fields: dict[str, Any]) -> object:
     is_class = issubclass(type(kind), type)
     if is_class and tuple in kind.__mro__ and hasattr(kind, "_make"):
         return kind._make(fields.values())
-    if not is_class or _shape(kind) != "record":
+    if not is_class or shape_of_class(kind) != "record":
         raise NotRestorable(f"the class {name.partition(':')[2]} is not at the top level of an imported module")
     if hasattr(kind, "model_construct"):
         return kind.model_construct(**fields)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from callboard.backends.durable.argument_changes import WatchedArguments, changes_in, other_items, pack_changes
@@ -10,7 +9,7 @@ from callboard.backends.durable.argument_data import shape_of
 from callboard.core.durable.step_arguments import SELF, mutated_in
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Collection
 
     from callboard.backends.durable.argument_changes import Changes, Loss
     from callboard.backends.durable.run_state import DurableCall
@@ -27,40 +26,40 @@ class StepInputs:
             if shape_of(value) and (name == SELF or name not in call.implicit)
         }
         self._attempts: list[Changes] = []
+        with self._state.changed:
+            self._watched = self._state.watched = self._state.watched or WatchedArguments()
 
     @property
     def has_data(self) -> bool:
         """True if the step gets anything whose changes can be found."""
         return bool(self._data)
 
-    @property
-    def _watched(self) -> WatchedArguments:
-        with self._state.changed:
-            self._state.watched = self._state.watched or WatchedArguments()
-            return self._state.watched
-
-    @contextmanager
-    def watched(self) -> Generator[None]:
-        """Enclose an attempt."""
+    def __enter__(self) -> None:
+        """Begin an attempt."""
         self._watched.begin(self._data)
-        try:
-            yield
-        finally:
-            self._watched.end(self._data)
 
-    def _changes(self, *, are_stored: bool) -> list[Changes]:
+    def __exit__(self, *_: object) -> None:
+        self._watched.end(self._data)
+
+    def unchanged(self) -> dict[str, bool]:
+        """See `WatchedArguments`."""
+        return self._watched.unchanged(self._data)
+
+    def _changes(self, unchanged: Collection[str], *, are_stored: bool) -> list[Changes]:
+        if len(unchanged) == len(self._data):
+            return self._attempts
         found = self._watched.changes(self._data, are_stored=are_stored)
         return [*self._attempts, found] if found.changes else self._attempts
 
-    def take_changes(self, *, has_returned: bool) -> None:
+    def take_changes(self, unchanged: Collection[str], *, has_returned: bool) -> None:
         """Give the call the changes of its attempts, for the entry beside its outcome. The current one has ended."""
-        self._attempts = self._changes(are_stored=has_returned)
+        self._attempts = self._changes(unchanged, are_stored=has_returned)
         if self._attempts or self._call.mutated:  # an empty list says that a replay has nothing to do
             self._call.changes = pack_changes(self._attempts)
 
     def entries_for_commit(self) -> dict[str, bytes]:
         """Return the changes so far as entries, which a transactional step commits with its result."""
-        found = self._changes(are_stored=False)
+        found = self._changes(self.unchanged(), are_stored=False)
         return {self._state.history.changes.key(self._call.key): pack_changes(found)} if found else {}
 
     def replay(self) -> None:

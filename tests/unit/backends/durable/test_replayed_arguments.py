@@ -24,7 +24,7 @@ from durablekit import as_job, open_lab
 
 import callboard
 from callboard import current_job
-from callboard.backends.durable import job_steps, step_history, step_inputs
+from callboard.backends.durable import argument_changes, job_steps, step_history, step_inputs
 
 
 @pytest.fixture
@@ -96,6 +96,11 @@ CHANGES = {
     "deque": (lambda: deque([1, 2], 2), lambda row: row.append(3)),
     "counter": (lambda: Counter("aab"), lambda row: row.update("ac")),
     "defaultdict": (lambda: defaultdict(list), lambda row: row["a"].append(1)),
+    "new defaultdict": (dict, lambda row: row.update(by_day=defaultdict(list, monday=[1]))),
+    "equal value": (lambda: [{"cents": 1}], lambda rows: rows[0].update(cents=Decimal(1))),
+    "renamed key": (lambda: [{"a": 1}], lambda rows: rows[0].update(b=rows[0].pop("a"))),
+    "moved to the next row": (lambda: [[1, 2], [3]], lambda rows: rows[1].insert(0, rows[0].pop())),
+    "one of many records": (lambda: [Order() for _ in range(300)], lambda orders: orders[-1].discount()),
     "in a tuple": (lambda: (1, {"a": []}), lambda row: row[1]["a"].append(1)),
     "far within": (lambda: [{"n": n} for n in range(3_000)], lambda rows: rows[-1].update(n=0)),
     "dataclass": (Order, Order.discount),
@@ -164,6 +169,12 @@ def test_what_a_step_moves_or_shares_stays_one_object(lab):
 
     lab.start(work)
     assert lab.finish() == [True] * 3
+
+
+def test_a_table_that_a_step_only_reads_is_not_copied_row_by_row(lab, monkeypatch):
+    monkeypatch.setattr(argument_changes, "_Copy", None)
+    rows = [{"id": number, "order": Order()} for number in range(500)]
+    assert lab.start(lambda: current_job().step("count", len, rows)) == ["completed"]
 
 
 def test_the_object_of_a_method_counts_as_an_argument(lab):
@@ -273,10 +284,18 @@ def test_a_cache_that_outlives_the_run_keeps_its_newer_values(lab):
     assert (lab.work(5), cache, log) == (["completed"], {"rate": "new"}, ["signed in"])
 
 
-@pytest.mark.parametrize("make", [dict, Order])
+CLIENTS = {
+    "empty cache": dict,
+    "dataclass": Order,
+    "empty key": lambda: {"url": "db.example", "db": None},
+    "cache of entries": lambda: {"other": {"uses": 1, "connection": Connection()}},
+}
+
+
+@pytest.mark.parametrize("make", CLIENTS.values(), ids=CLIENTS)
 def test_a_cache_or_client_that_gains_a_connection_keeps_working(lab, make):
     def connect(client):
-        client.update(db=Connection()) if make is dict else setattr(client, "note", Connection())
+        client.update(db=Connection()) if make is not Order else setattr(client, "note", Connection())
 
     lab.start(lambda: [current_job().step("connect", connect, make()), nap()], strict=True)
     assert (lab.work(5), warnings_of(lab)) == (["completed"], [("change_not_replayed", "connect")])
@@ -326,6 +345,9 @@ CALLS = {
     "number is the id": ("pay 7", ({"id": 7, "cents": 1},), ({"id": 7, "cents": 2},), "completed"),
     "sentence": ("remind 1", ("please pay",), ("pay now, please",), "completed"),
     "time": ("poll 1", (NOW,), (NOW.replace(year=2100),), "completed"),
+    "time as text": ("poll 1", ("2030-01-01T10:00:00",), ("2030-01-01T10:00:05",), "completed"),
+    "number is a key in an argument": ("ship 17", ({"order_id": 17}, "a"), ({"order_id": 17}, "b"), "completed"),
+    "key in another item": ("pay 1", ({"shop_id": 1, "id": 7},), ({"shop_id": 1, "id": 8},), "failed"),
     "float": ("poll 1", (0.5,), (0.7,), "completed"),
     "item": ("pay 0", (7, NOW), (9, NOW.replace(year=2100)), "failed"),
     "day": ("report 0", (date(2030, 1, 1),), (date(2030, 1, 2),), "failed"),
