@@ -116,7 +116,8 @@ class Offers:
 
     def _find(self, name: str) -> Offer | str | None:
         """Return the offer, or the reason why the job has none, or None for an unknown name."""
-        if name not in self._known and self._names is None and (definition := registry.find(name)) is not None:
+        definition = registry.find(name) if name not in self._known and self._names is None else None
+        if definition is not None and definition.name == name:  # a token for an alias could not read the job
             try:
                 self._known[name] = Offer(definition)
             except InvalidJob as error:

@@ -102,10 +102,11 @@ def sync_entries(
     rows: Sequence[ScheduleRow],
     stored: Mapping[str, ScheduleRow],
     is_replaced: Callable[[ScheduleRow], bool] | None = None,
+    renamed: Mapping[str, str] | None = None,
 ) -> tuple[str, ...]:
     """Replace a program's entries with `rows`, and return the names of those removed.
 
-    `stored` has what `declared_schedules` returns for these rows, by name. `is_replaced` is as for `sync_schedules`.
+    `stored` has what `declared_schedules` returns for these rows, by name. The last two are as for `sync_schedules`.
 
     Raises:
         QueueFull: A tick is due and its queue is full. Nothing is changed.
@@ -118,7 +119,7 @@ def sync_entries(
     push_due(store, new, [row for row in stored.values() if is_own(row) or row.name in names])
     if getattr(store, "is_read_only", False):  # a replay imports programs that declare entries
         return ()
-    return sync_schedules(store, program, new, is_replaced)
+    return sync_schedules(store, program, new, is_replaced, renamed)
 
 
 def rows_of(specs: Iterable[JobSpec]) -> list[ScheduleRow]:

@@ -80,7 +80,7 @@ def records_of(store: JobStore, job_ids: Iterable[str]) -> dict[str, JobRecord]:
 
 def id_conflict(store: JobStore, job: NewJob, holder: JobRecord) -> Conflict | None:
     """Return the error for a job whose id this one has, unless its push is a harmless repeat."""
-    if not is_same_job(job.name, holder.name):
+    if not is_same_job(job.name, holder.name, job.aliases):
         return Conflict(
             f"{_name(job.name)} was not pushed: its id {job.id!r} belongs to {_name(holder.name)}; use another id, "
             "such as one that begins with the job's name",
@@ -179,7 +179,7 @@ def _check_caller(store: JobStore, jobs: Sequence[NewJob], duplicates: Sequence[
         return  # the push went to another store
     delayed = {flow_of(job.id) for job in jobs if job.delay_s}
     for job in dropped:
-        if job.id in delayed or not is_same_job(job.name, records[own_id].name):
+        if job.id in delayed or not is_same_job(job.name, records[own_id].name, job.aliases):
             holder = "this job itself" if own_id == caller.job_id else f"job {own_id}, which this job is a part of"
             remedy = "its own id" if job.id == own_id else 'its own key, or hold the key with until="started"'
             raise Conflict(

@@ -52,6 +52,32 @@ def between_steps() -> Once | None:
     return Once(pushes) if pushes is not None and pushes.takes_call else None
 
 
+class Renamed:
+    """The name of a job with aliases, within `what`. An earlier run may have pushed it under any of them."""
+
+    def __init__(self, name: str, aliases: Sequence[str]) -> None:
+        self.names = name, *aliases
+
+
+class _StandIns:
+    """A packer's hook for values that are not plain data.
+
+    Attributes:
+        aliases: Those of the renamed jobs that it has met.
+        former: The alias to give in place of its job's name.
+    """
+
+    def __init__(self) -> None:
+        self.aliases: set[str] = set()
+        self.former = ""
+
+    def __call__(self, value: Any) -> object:
+        if not isinstance(value, Renamed):
+            return _plain(value)
+        self.aliases.update(value.names[1:])
+        return self.former if self.former in value.names else value.names[0]
+
+
 class Once:
     """One call of a job that pushes, posts or sends.
 
@@ -61,11 +87,23 @@ class Once:
     def __init__(self, pushes: PushesBetweenSteps) -> None:
         self._pushes, self._place = pushes, pushes.place
         self._hash = _load_hash(is_failed_hook=pushes.is_failed_hook)
-        self._pack = _load_packer()().pack
+        self._stand_ins = _StandIns()
+        self._pack = _load_packer()(default=self._stand_ins).pack
 
     def read(self) -> None:
         """Load the records of earlier runs now. The other methods do so otherwise. Raises store errors."""
         self._pushes.read()
+
+    def _earlier(self, what: object) -> tuple[bytes, tuple[Any] | None]:
+        """Return a write's digest, and use up the record of an earlier run that has made it, if there is one."""
+        stand_ins = self._stand_ins
+        earlier = self._pushes.earlier(self._place, digest := self._digest(what))
+        if stand_ins.aliases:
+            for alias in sorted(stand_ins.aliases):
+                stand_ins.former = alias
+                earlier = earlier or self._pushes.earlier(self._place, self._digest(what))
+            stand_ins.aliases, stand_ins.former = set(), ""
+        return digest, earlier
 
     def _digest(self, what: object) -> bytes:
         try:
@@ -84,7 +122,8 @@ class Once:
     def write(self, what: object, write: Callable[[], T], transaction: Transaction | None = None) -> T:
         """Make a write that returns plain data, unless an earlier run has. It counts once `transaction` commits."""
         self._pushes.read()
-        if earlier := self._pushes.earlier(self._place, digest := self._digest(what)):
+        digest, earlier = self._earlier(what)
+        if earlier:
             return cast("T", _replayed(earlier[0]))
         with self._pushes.recording() as keyless:
             try:
@@ -97,12 +136,12 @@ class Once:
 
     async def awrite(self, what: object, write: Callable[[], Awaitable[T]]) -> T:
         """Do as `write` without blocking the event loop."""
-        digest = self._digest(what)
         if not self._pushes.is_read:
             from asyncio import to_thread  # noqa: PLC0415 - keeps a producer's import fast
 
             await to_thread(self._pushes.read)
-        if earlier := self._pushes.earlier(self._place, digest):
+        digest, earlier = self._earlier(what)
+        if earlier:
             return cast("T", _replayed(earlier[0]))
         with self._pushes.recording() as keyless:
             try:
@@ -128,7 +167,7 @@ class Once:
             write: Pushes items, and adds the id of each to the list once it is written.
             transaction: As for `write`.
         """
-        pushes, place = self._pushes, self._place
+        pushes = self._pushes
         pushes.read()
         room, digests, written = pushes.room, list[bytes](), list[str]()
         known: dict[int, Any] = {}
@@ -137,7 +176,8 @@ class Once:
         def new_items() -> Iterator[T]:
             for position, item in enumerate(items):
                 if len(digests) < room:
-                    if earlier := pushes.earlier(place, digest := self._digest(what(item))):
+                    digest, earlier = self._earlier(what(item))
+                    if earlier:
                         known[position] = earlier[0]
                         continue
                     digests.append(digest)
@@ -171,7 +211,7 @@ def _replayed(record: object) -> Any:
 
 
 @cache
-def _load_packer() -> Callable[[], Any]:
+def _load_packer() -> Callable[..., Any]:
     """Return the factory of packers that give equal values equal bytes, in any process."""
     import msgpack  # noqa: PLC0415 - keeps a producer's import fast
 

@@ -100,7 +100,7 @@ def node_answer(
 def known_jobs(specs: Sequence[JobSpec], asked: AskJobs) -> KnownJobs:
     """Answer AskJobs."""
     if asked.name:
-        found = [spec for spec in specs if spec.name == asked.name]
+        found = [spec for spec in specs if asked.name in spec.names]
         near = "" if found else did_you_mean(asked.name, [spec.name for spec in specs])
     else:
         found, near = sorted((spec for spec in specs if spec.name > asked.after), key=lambda spec: spec.name), ""

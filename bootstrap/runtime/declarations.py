@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.definitions.ownership import APP_PREFIX, owner_of
 from callboard.core.errors import QueueFull
+from callboard.core.leader.stored_holds import store_aliases
 from callboard.core.limits.app_limits import store_limits
 from callboard.core.limits.wait_reason import short_period_warning
 from callboard.core.scheduling.cron_reads import declared_schedules, read_schedules
@@ -27,6 +28,7 @@ def store_declarations(store: JobStore, app: App, emit: Callable[..., None]) -> 
     """Replace what the app's jobs have declared, and log it. The node that starts last wins. Store errors propagate."""
     _store_limits(store, app, emit)  # first, since a due tick's job may have a key
     store_options(store, app)
+    store_aliases(store, app.renamed)
     _store_cron_entries(store, app, emit)
 
 
@@ -67,7 +69,7 @@ def _store_cron_entries(store: JobStore, app: App, emit: Callable[..., None]) ->
     if not rows and not any(map(app.replaces_entry, stored.values())):
         return
     try:
-        removed = sync_entries(store, app.program, list(rows.values()), stored, app.replaces_entry)
+        removed = sync_entries(store, app.program, list(rows.values()), stored, app.replaces_entry, app.renamed)
     except QueueFull as error:  # start anyway: only running jobs can drain the queue
         emit("node", "node.schedules_kept", error=error.message)
         return

@@ -105,15 +105,18 @@ class FlowPush:
     def root(self, flow_id: str, name: str) -> NewJob:
         """Build the root job, which waits for all others. Its body carries tenant and limit for jobs added later."""
         body = pack_body(self.plan(), name, carried(self._options))
-        own = replace(self._options, delay_s=None, eta_ms=None, limit=None, tenant=None)
-        template = JobTemplate(FLOW_NAME, own, self._queue, has_failed_hook=False, key_owner=self._key_owner(name))
+        owner, *aliases = self._key_owners(name)
+        own = replace(self._options, delay_s=None, eta_ms=None, limit=None, tenant=None, aliases=tuple(aliases))
+        template = JobTemplate(FLOW_NAME, own, self._queue, has_failed_hook=False, key_owner=owner)
         return replace(template.job(flow_id, body), waits=True)
 
-    def _key_owner(self, name: str) -> str:
-        """Return what the workflow's unique key belongs to: its name or, if it was given none, its first job's."""
-        if name in DEFAULT_NAMES:
-            return f"{FLOW_NAME} of {next((job.definition.name for step in self._steps for job in step.jobs), '')}"
-        return f"{FLOW_NAME} named {name.replace('@', ' ')}"  # in a job's name, a version would follow
+    def _key_owners(self, name: str) -> list[str]:
+        """Return what the workflow's unique key belongs to: its name or, without one, its first job's names."""
+        if name not in DEFAULT_NAMES:
+            return [f"{FLOW_NAME} named {name.replace('@', ' ')}"]  # in a job's name, a version would follow
+        first = next((job.definition for step in self._steps for job in step.jobs), None)
+        names = [""] if first is None else [first.name, *(first.options.aliases or ())]
+        return [f"{FLOW_NAME} of {one}" for one in names]
 
     def jobs(self, flow_id: str, taken: Collection[str], source: Callable[[str], AddedStep]) -> Iterator[NewJob]:
         """Yield the jobs of all steps. Raises InvalidArgument.

@@ -48,6 +48,7 @@ def fields_of(options: JobOptions, queue: str, key_owner: str, *, has_failed_hoo
         unique is not None and unique.replace,
         False,
         options.on_duplicate,
+        options.aliases or (),
     )
 
 

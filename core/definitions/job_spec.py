@@ -54,3 +54,8 @@ class JobSpec:
     module: str = ""
     limits: dict[str, KeyLimit] = field(default_factory=dict[str, KeyLimit])
     circuit_breaker: bool = False
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The job's name, and its aliases."""
+        return self.name, *(self.options.aliases or ())

@@ -39,11 +39,18 @@ class App:
     def __init__(self, program: str, specs: Sequence[JobSpec]) -> None:
         self.program = program
         self.specs = specs
-        self._jobs = {(without_version(spec.name), spec.module) for spec in specs}
+        self._jobs = {(without_version(name), spec.module) for spec in specs for name in spec.names}
         self._names = {name for name, _ in self._jobs}
         self._listed = _listed_in(program)
         modules = self._listed | {spec.module for spec in specs}
         self._modules = {module for module in modules if module and not module.startswith(_COMMON_MODULES)}
+
+    @property
+    def renamed(self) -> dict[str, str]:
+        """The current name of each alias, both without versions."""
+        pairs = ((without_version(alias), without_version(spec.name)) for spec in self.specs for alias in spec.names)
+        current = {without_version(spec.name) for spec in self.specs}
+        return {alias: name for alias, name in pairs if alias not in current}
 
     def owner(self, spec: JobSpec) -> Owner:
         """Return the owner of what one of its jobs declares."""
@@ -61,7 +68,7 @@ class App:
         """Like `replaces`, but an entry of other modules goes only if this version of its job still has a schedule."""
         if row.program == self.program:
             return True
-        return self.replaces(owner_of(row)) and any(spec.cron for spec in self.specs if spec.name == row.job.name)
+        return self.replaces(owner_of(row)) and any(spec.cron for spec in self.specs if row.job.name in spec.names)
 
     def resembles(self, owner: Owner) -> bool:
         """Return True if it has the owner's job name or modules, so that it may be another release of that app."""

@@ -48,7 +48,7 @@ _NEED_LETTERS: Final = 5
 
 def marks(spec: JobSpec) -> Iterator[str]:
     """Return the marks that a session registers for one of its node's jobs."""
-    return (mark(spec.name, need) for need in (*spec.fields, *spec.meets))
+    return (mark(name, need) for name in spec.names for need in (*spec.fields, *spec.meets))
 
 
 @lru_cache(maxsize=4096)

@@ -59,7 +59,7 @@ _JOB: Final[Mapping[str, tuple[type, ...]]] = {
     "replaces": (bool,),
     "cancels_at_expiry": (bool,),
 }
-_OF_A_PUSH: Final = "eta_ms", "on_duplicate"
+_OF_A_PUSH: Final = "eta_ms", "on_duplicate", "aliases"
 """The fields that stored jobs lack."""
 _JOB_FIELDS: Final = tuple(field.name for field in fields(NewJob) if field.name not in _OF_A_PUSH)
 _DEFAULTS: Final = {field.name: field.default for field in fields(NewJob)}

@@ -28,7 +28,11 @@ class Pauses(NamedTuple):
 
 
 def inherited_pauses(
-    is_paused: Mapping[str, bool], added: Collection[str], removed: Collection[str], removed_jobs: Sequence[str]
+    is_paused: Mapping[str, bool],
+    added: Collection[str],
+    removed: Collection[str],
+    removed_jobs: Sequence[str],
+    renamed: Mapping[str, str] | None = None,
 ) -> Pauses:
     """Pause a job's new entries if it loses a paused one, now or in an earlier sync, or if all its entries are paused.
 
@@ -37,19 +41,25 @@ def inherited_pauses(
         added: The names of the new entries.
         removed: The names of the entries that go.
         removed_jobs: As the last sync has returned them.
+        renamed: The current name of each job's alias.
     """
-    running = {_job_of(name) for name, paused in is_paused.items() if not paused}
-    earlier = (job for job in removed_jobs if job not in running)
-    lost = dict.fromkeys([*earlier, *(_job_of(name) for name in removed if is_paused[name])])
-    paused_jobs = ({_job_of(name) for name in is_paused} - running).union(lost) - {""}
+    current = renamed or {}
+
+    def job_of(entry_name: str) -> str:
+        return current.get(job := _job_in(entry_name), job)
+
+    running = {job_of(name) for name, paused in is_paused.items() if not paused}
+    earlier = (job for job in (current.get(one, one) for one in removed_jobs) if job not in running)
+    lost = dict.fromkeys([*earlier, *(job_of(name) for name in removed if is_paused[name])])
+    paused_jobs = ({job_of(name) for name in is_paused} - running).union(lost) - {""}
     still_running = (name for name, paused in is_paused.items() if not paused and name not in removed)
-    settled = set(map(_job_of, (*added, *still_running)))
+    settled = set(map(job_of, (*added, *still_running)))
     return Pauses(
-        {name for name in added if _job_of(name) in paused_jobs},
+        {name for name in added if job_of(name) in paused_jobs},
         [job for job in lost if job and job not in settled][-_REMOVED_MAX:],
     )
 
 
-def _job_of(entry_name: str) -> str:
+def _job_in(entry_name: str) -> str:
     """Return the job in a generated name. A name that a program has chosen gives an empty string."""
     return found[1] if (found := _GENERATED.fullmatch(entry_name)) else ""

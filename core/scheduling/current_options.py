@@ -1,7 +1,7 @@
 """The options that jobs have in the deployed code, which cron entries follow where they set none of their own.
 
 A starting node stores them, since the leader may have another app or none, and a command has no code at all. The kind
-`job_options` has an entry for each job name, with a `Declared` for each app that defines it, the latest start last.
+`job_options` has an entry for each name and alias, with a `Declared` for each app that defines it, the latest last.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ from callboard.core.kv.store import entries_by_id
 from callboard.core.kv.values import ABSENT, ByIds, Change, Expect, Put
 from callboard.core.records import NewJob, UniqueUntil
 from callboard.core.storage.job_states import in_parts
-from callboard.core.storage.unique_keys import bare_key
+from callboard.core.storage.unique_keys import bare_key, own_key
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from callboard.core.definitions.ownership import App
     from callboard.core.kv.store import KvStore
@@ -56,18 +56,19 @@ class Declared(NamedTuple):
 
 def store_options(store: KvStore, app: App) -> None:
     """Store the options of a starting node's jobs. Nothing is written if they are stored already."""
-    for specs in in_parts(app.specs, _JOBS_AT_ONCE):
-        asks = [ByIds(JOB_OPTIONS, [spec.name for spec in specs])]
+    for part in in_parts([(name, spec) for spec in app.specs for name in spec.names], _JOBS_AT_ONCE):
+        specs = dict(part)
+        asks = [ByIds(JOB_OPTIONS, list(specs))]
         decide_and_write(store, asks, partial(_declare, app.program, specs), "the options of the app's jobs")
 
 
-def _declare(program: str, specs: Sequence[JobSpec], found: Found) -> tuple[Change | None, None]:
+def _declare(program: str, specs: Mapping[str, JobSpec], found: Found) -> tuple[Change | None, None]:
     stored = {entry.id: entry for entry in found.entries[0]}
     writes: list[Put] = []
     expects: list[Expect] = []
     has_new_tenant = False
-    for spec in specs:
-        entry = stored.get(spec.name)
+    for name, spec in specs.items():
+        entry = stored.get(name)
         before = _declared_in(entry.data) if entry else ()
         kept = JobSpec(
             spec.name,
@@ -80,8 +81,8 @@ def _declare(program: str, specs: Sequence[JobSpec], found: Found) -> tuple[Chan
         after = [*(one for one in before if one.program != program), Declared(program, kept)][-_APPS_MAX:]
         data = encode([[one.program, asdict(one.spec)] for one in after], flat=True)
         if entry is None or entry.data != data:
-            writes.append(Put(JOB_OPTIONS, spec.name, data))
-            expects.append(Expect(JOB_OPTIONS, spec.name, entry.version if entry else ABSENT))
+            writes.append(Put(JOB_OPTIONS, name, data))
+            expects.append(Expect(JOB_OPTIONS, name, entry.version if entry else ABSENT))
             has_new_tenant |= spec.options.tenant != (before[-1].spec.options.tenant if before else None)
     if has_new_tenant:  # this also marks the index of entries as outdated
         writes.append(move_guard(SCHEDULE_GUARD))
@@ -104,19 +105,28 @@ def _declared_in(data: bytes) -> tuple[Declared, ...]:
 
 def with_current_options(store: KvStore, rows: Sequence[ScheduleRow]) -> list[ScheduleRow]:
     """Return decrypted entries with the jobs that they would push now."""
-    stored = entries_by_id(store, JOB_OPTIONS, sorted({row.job.name for row in rows if _follows_code(row)}))
+    names = {row.job.name for row in rows if _follows_code(row) or row.job.unique}
+    stored = entries_by_id(store, JOB_OPTIONS, sorted(names))
 
     def current(row: ScheduleRow) -> ScheduleRow:
-        entry = stored.get(row.job.name) if _follows_code(row) else None
+        entry = stored.get(row.job.name)
         specs = [one.spec for one in reversed(_declared_in(entry.data))] if entry else []
         if not specs:
             return row
+        spec = next((one for one in specs if one.module == row.module), specs[0])
         try:
-            return row._replace(job=job_under(row, next((one for one in specs if one.module == row.module), specs[0])))
+            return row._replace(job=job_under(row, spec) if _follows_code(row) else _with_aliases(row.job, spec))
         except (CodecError, InvalidArgument) as error:
             return row._replace(misfit=error.message)
 
     return list(map(current, rows))
+
+
+def _with_aliases(job: NewJob, spec: JobSpec) -> NewJob:
+    """Give a renamed job's unique key to its current name, as a push does."""
+    if not spec.options.aliases or job.unique is None or (key := bare_key(job.unique)) == job.unique:
+        return job
+    return replace(job, unique=own_key(key, spec.name), aliases=spec.options.aliases)
 
 
 def _follows_code(row: ScheduleRow) -> bool:
@@ -142,7 +152,7 @@ def job_under(row: ScheduleRow, spec: JobSpec) -> NewJob:
     is_same = carried(options) == carried(JobOptions(**body.options))
     data = job.body if is_same else with_options(job.body, options)
     return NewJob(
-        job.id, job.name, queue, data, *fields_of(options, queue, job.name, has_failed_hook=spec.has_failed_hook)
+        job.id, job.name, queue, data, *fields_of(options, queue, spec.name, has_failed_hook=spec.has_failed_hook)
     )
 
 

@@ -103,7 +103,7 @@ def push(
         if requests and requests[0]:
             return None, requests[0][0].data.decode(errors="replace")
         holder = _head(plain[0]) if plain else None
-        taken = holder is not None and holder.name != job.name
+        taken = holder is not None and holder.name not in (job.name, *job.aliases)
         entry_id, own = (second, named) if named or taken else (key, plain)
         before = _head(own[0]) if own else None
         head = Head(job.id, job.name, job.queue, found.now_ms)

@@ -26,11 +26,11 @@ from callboard.core.scheduling.replacements import NO_PUSHER, Pusher, Replacemen
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.job_states import states_of
 from callboard.core.storage.push_errors import after_push, may_be_pushed
-from callboard.core.storage.unique_keys import former_key, is_same_job
+from callboard.core.storage.unique_keys import former_keys, is_same_job
 from callboard.core.workflows.reused_ids import remove_earlier_jobs
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
@@ -102,7 +102,7 @@ def _settle(store: JobStore, digest: str, epoch: Epoch | None, own_id: str = "")
         ids, is_all = [entry.id for entry in requests], len(requests) < _PART
         if not ids or (is_all and own_id and own_id not in ids):
             return
-        former = _latest_of(store, former_key(replacements.request_in(requests[0]).key))
+        former = _latest_of(store, map(replacements.request_in, requests))
         ids += [
             *(entry.list_name for entry in (*latest, *former)),
             *(replacements.request_in(one).pusher.job_id for one in requests),
@@ -112,10 +112,11 @@ def _settle(store: JobStore, digest: str, epoch: Epoch | None, own_id: str = "")
             return
 
 
-def _latest_of(store: JobStore, key: str | None) -> Sequence[KvEntry]:
-    if not key:
-        return ()
-    return store.read_entries([ByIds(DATA, [_LATEST + replacements.digest_of_key(key)])]).entries[0]
+def _latest_of(store: JobStore, requests: Iterable[Request]) -> Sequence[KvEntry]:
+    """Return the `latest` entries of the former forms of these requests' key."""
+    keys = sorted({key for one in requests for key in former_keys(one.key, one.aliases)})
+    ids = [_LATEST + replacements.digest_of_key(key) for key in keys]
+    return store.read_entries([ByIds(DATA, ids)]).entries[0] if ids else ()
 
 
 def decide(
@@ -127,7 +128,7 @@ def decide(
         latest: The key's `latest` entry, if it has one.
         entries: Some of its requests, at least one.
         jobs: The jobs that those name, as far as they exist.
-        former: The `latest` entry of the key's former form. If it names the same kind of job, that is replaced too.
+        former: The `latest` entries of the key's former forms. If one names the same kind of job, that is replaced too.
     """
     latest_id, requests = _LATEST + entries[0].list_name, list(map(replacements.request_in, entries))
     unchanged = [Expect(DATA, latest_id, latest[0].version if latest else ABSENT)]
@@ -135,8 +136,9 @@ def decide(
     ids = {entry.id for entry in entries if entry.id in jobs and jobs[entry.id].pushed_ms <= entry.position}
     ids |= jobs.keys() & {entry.list_name for entry in latest}
     drops = [Drop(REPLACING, entry.id) for entry in entries]
+    aliases = [alias for one in requests for alias in one.aliases]
     for entry in former:
-        if (old := jobs.get(entry.list_name)) and any(is_same_job(old.name, jobs[one].name) for one in ids):
+        if (old := jobs.get(entry.list_name)) and any(is_same_job(jobs[one].name, old.name, aliases) for one in ids):
             ids.add(old.id)
             drops.append(Drop(DATA, entry.id))
             unchanged.append(Expect(DATA, entry.id, entry.version))
@@ -146,7 +148,7 @@ def decide(
     key, (*older, newest) = requests[0].key, sorted(ids, key=lambda job_id: jobs[job_id].ref)
     spared = {
         one.root: one
-        for _, one in requests
+        for _, one, _ in requests
         if one.root in older
         and (run := jobs.get(one.job_id))
         and (run.state, run.token) == (JobState.RUNNING, one.token)

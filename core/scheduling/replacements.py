@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from hashlib import sha256
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from callboard.core.codec import decode_or_none, encode
 from callboard.core.error_record import encode_error
@@ -46,10 +46,11 @@ class Pusher(NamedTuple):
 
 
 class Request(NamedTuple):
-    """A job's claim to a key."""
+    """A job's claim to a key. It also claims that of its `aliases`."""
 
     key: str
     pusher: Pusher
+    aliases: tuple[str, ...] = ()
 
 
 class Replacement(NamedTuple):
@@ -75,15 +76,20 @@ def put_request(job_id: str, request: Request) -> Put:
 def request_in(entry: KvEntry) -> Request:
     """Decode a request. A malformed one has no key to show, and still counts."""
     match decode_or_none(entry.data):
-        case [str(key), [str(root), str(job_id), [int(epoch), int(seq)], *_], *_]:
-            return Request(key, Pusher(root, job_id, (epoch, seq)))
+        case [str(key), [str(root), str(job_id), [int(epoch), int(seq)], *_], *more]:
+            aliases = cast("list[object]", more[0]) if more and isinstance(more[0], list) else []
+            return Request(key, Pusher(root, job_id, (epoch, seq)), tuple(map(str, aliases)))
         case _:
             return Request("", NO_PUSHER)
 
 
 def with_requests(change: Change, pusher: Pusher = NO_PUSHER) -> Change:
     """Return the change with a request for each replacing job. Their rows get no key, so none is deduplicated."""
-    puts = [put_request(job.id, Request(job.unique, pusher)) for job in change.jobs if job.replaces and job.unique]
+    puts = [
+        put_request(job.id, Request(job.unique, pusher, job.aliases))
+        for job in change.jobs
+        if job.replaces and job.unique
+    ]
     return (
         change
         if not puts

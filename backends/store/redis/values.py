@@ -12,7 +12,7 @@ from callboard.core.storage.assignments import ASSIGNMENT_SPAN
 from callboard.core.storage.batches import join_pieces, options_of, pack_options, shared_of
 from callboard.core.storage.ids import COUNTS, HEAD, MEMBER, split_id
 from callboard.core.storage.placement import has_eta, pushed_expiry_ms, pushed_spot
-from callboard.core.storage.unique_keys import former_key
+from callboard.core.storage.unique_keys import former_keys, names_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -95,8 +95,14 @@ def _group(jobs: list[NewJob]) -> list[object]:
         first.name,
         pack_options(options_of(first)),
         MEMBER in first.id,
-        first.unique is not None and [former_key(job.unique) or "" for job in jobs],
+        first.unique is not None and _former(jobs),
     ]
+
+
+def _former(jobs: Sequence[NewJob]) -> list[list[str]]:
+    """Return a group's names, and one former key for each job and name. A shared key has only empty ones."""
+    names = names_of(jobs[0].name, jobs[0].aliases)
+    return [names, [key for job in jobs for key in former_keys(job.unique, job.aliases) or [""] * len(names)]]
 
 
 def in_many(ref: int, job_id: str) -> bool:

@@ -40,7 +40,9 @@ def log_call(text):
 def test_each_part_has_every_option():
     """A field, a column or a type that was forgotten would lose an option on its way."""
     merged = {option.field for option in OPTIONS.values() if option.field}
-    assert merged | {"eta_ms", "costs", "retry_delays_s"} == {field.name for field in fields(JobOptions)}
+    assert merged | {"eta_ms", "costs", "retry_delays_s", "holds", "aliases"} == {
+        field.name for field in fields(JobOptions)
+    }
     assert {option.field for option in STORED} <= {field.name for field in fields(NewJob)}
     assert len({option.body for option in CARRIED} - set("acipruyzT")) == len(CARRIED), "a body key is taken"
     assert set(JobSettings.__annotations__) == set(JOB_OPTIONS)

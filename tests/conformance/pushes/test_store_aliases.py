@@ -1,0 +1,95 @@
+"""The ids, unique keys and cron entries of a job follow it to its new name."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+import callboard
+from callboard import Unique
+from callboard.core.definitions.ownership import App
+from callboard.core.errors import Conflict
+from callboard.core.registry import Registry
+from callboard.core.scheduling.cron_reads import read_schedules
+from callboard.core.scheduling.current_options import with_current_options
+from callboard.core.scheduling.stored_cron import set_schedule_paused
+from callboard.queue import Queue
+from callboard.runtime.declarations import store_declarations
+
+
+def work(customer: str = "all") -> str:
+    return customer
+
+
+def defined(name: str, **settings):
+    """Return a job as one release defines it."""
+    return Registry().add_function(work, name, settings.pop("version", None), settings, cron=settings.pop("cron", None))
+
+
+def call(definition, customer: str = "acme"):
+    return definition.bind((customer,), {})
+
+
+def start(rig, definition) -> None:
+    store_declarations(rig.store, App("app:shop", [definition.spec()]), lambda *_, **__: None)
+
+
+OLD = defined("run_sync", unique="{customer}")
+NEW = defined("sync", unique="{customer}", aliases=["first_sync", "run_sync"])
+OTHER = defined("report", unique="{customer}")
+
+
+@pytest.fixture
+def queue(rig):
+    return Queue(rig.store, "memory://aliases")
+
+
+@pytest.mark.parametrize("key", ["acme", Unique("acme", shared=True)], ids=["own", "as 1.5.0 stored it"])
+def test_a_key_that_is_held_under_an_alias_makes_a_duplicate(queue, key):
+    holder = queue.push(call(OLD), unique=key)
+    other = queue.push(call(OTHER, "bolt"), unique=Unique("bolt", shared=True))
+    assert queue.push(call(NEW)) == holder
+    bolt, acme, core = queue.push_many([call(NEW, name) for name in ("bolt", "acme", "core")])
+    assert (acme, len({bolt, core, holder, other})) == (holder, 4)
+    queue.cancel(holder)
+    assert (fresh := queue.push(call(NEW))) != holder
+    assert queue.push(call(defined("sync", unique="{customer}"))) == fresh  # after the alias is removed
+
+
+def test_an_id_under_an_alias_is_a_repeat_and_not_a_conflict(queue):
+    queue.push(call(OLD), id="one")
+    assert queue.push(call(NEW), id="one") == "one"
+    with pytest.raises(Conflict):
+        queue.push(call(OTHER), id="one")
+
+
+def test_a_push_replaces_or_debounces_the_job_under_an_alias(queue):
+    replacing, debounced = Unique("r", replace=True), Unique("d", debounce=60)
+    old = queue.push(call(OLD), unique=replacing)
+    queue.push(call(NEW), unique=replacing)
+    assert queue.job(old).state == "cancelled"
+    assert queue.push(call(OLD), unique=debounced) == queue.push(call(NEW), unique=debounced)
+
+
+def test_a_workflow_without_a_name_keeps_its_key(queue):
+    old, new = defined("run_sync"), defined("sync", aliases=["run_sync"])
+    assert queue.push(callboard.chain(call(old)), unique="k") == queue.push(callboard.chain(call(new)), unique="k")
+
+
+@pytest.mark.parametrize("follows_code", [True, False])
+def test_a_stored_entry_shares_the_renamed_jobs_key(rig, queue, *, follows_code: bool):
+    start(rig, OLD)
+    queue.schedules.put("sync:acme", call(OLD), "@daily")
+    start(rig, NEW)
+    (stored,) = read_schedules(rig.store, ["sync:acme"])
+    (row,) = with_current_options(rig.store, [stored if follows_code else stored._replace(own_options=None)])
+    holder = queue.push(call(NEW))
+    assert (row.job.name, rig.store.push([replace(row.job, id="tick")]).ids) == ("run_sync", (holder,))
+
+
+def test_a_declared_entry_keeps_its_pause(rig):
+    start(rig, defined("run_sync", cron="@daily"))
+    set_schedule_paused(rig.store, "run_sync@daily", paused=True)
+    start(rig, defined("sync", cron="@daily", aliases=["run_sync"]))
+    assert [(row.name, row.paused) for row in read_schedules(rig.store)] == [("sync@daily", True)]
