@@ -7,6 +7,7 @@ import os
 import sys
 import threading
 from functools import cache
+from importlib.machinery import NamespaceLoader
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
@@ -26,7 +27,7 @@ def import_app(app: Sequence[str], path: Sequence[str]) -> None:
         path: Folders to look in behind the working directory and this interpreter's own.
 
     Raises:
-        ImportError: A pattern matches nothing.
+        ImportError: A pattern matches nothing, or a name is only a folder.
     """
     here = os.getcwd()  # noqa: PTH109 - pathlib is a tenth of what a fork server imports, and needed for scripts alone
     if here not in sys.path:
@@ -42,6 +43,23 @@ def import_app(app: Sequence[str], path: Sequence[str]) -> None:
                 importlib.import_module(module)
     finally:
         IMPORTING.clear()
+    for name in app:
+        _refuse_bare_folder(name)
+
+
+def _refuse_bare_folder(name: str) -> None:
+    """Raise ImportError for a folder of which no code has run.
+
+    Python imports any folder, so a node above its project would start without jobs and remove their cron entries.
+    """
+    spec = getattr(sys.modules.get(name), "__spec__", None)
+    if spec is None or not isinstance(spec.loader, NamespaceLoader):
+        return
+    if not any(module.startswith(f"{name}.") for module in list(sys.modules)):
+        raise ImportError(
+            f"{name!r} is only a folder without __init__.py ({', '.join(spec.submodule_search_locations)}): "
+            "check the working directory, or name the module that defines the jobs"
+        )
 
 
 def modules_of(name: str) -> list[str]:

@@ -131,6 +131,23 @@ def test_a_pattern_without_a_match_is_a_failed_import(place, pattern, says):
     assert says in done.err
 
 
+def test_a_node_above_its_project_s_folder_removes_no_cron_entry(tmp_path):
+    (tmp_path / "store").mkdir()
+    project, above = Place(tmp_path / "store"), Place(tmp_path)
+    write(project, {"store/__init__.py": "import callboard\n@callboard.job(cron='@yearly')\ndef bill(): pass"})
+    flags = "--store", f"sqlite:///{tmp_path}/jobs.db"
+    project.ok("node", "--burst", "--app", "store", *flags)
+    done = above.run("node", "--burst", "--app", "store", *flags)
+    assert "bill@yearly" in above.ok("schedule", "list", *flags)
+    assert done.code != 0
+    assert "is only a folder" in done.err
+
+
+def test_a_folder_may_be_named_beside_the_module_that_imports_its_jobs(place):
+    write(place, {"store/jobs.py": JOB.format("mail"), "app.py": "import store.jobs"})
+    assert "1 job(s): mail" in place.run("doctor", "--app", "store", "--app", "app").out
+
+
 def test_a_pattern_finds_jobs_in_every_folder_of_its_package(place):
     write(
         place,
