@@ -21,7 +21,6 @@ from callboard.queue.schedules import ScheduleEntry, unnamed_row
 from callboard.queue.unnamed_store import check_push
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
     from datetime import timedelta
     from types import TracebackType
 
@@ -88,7 +87,7 @@ class Scheduler:
         self._warned_leftovers = False
         self._added: dict[str, ScheduleRow] = {}
         self._unsaved: set[str] = set()  # names of added entries that are not stored yet
-        self._auto_named: dict[str, tuple[NewJob, ...]] = {}
+        self._auto_named: dict[str, tuple[str, tuple[NewJob, ...]]] = {}  # each one's time zone and jobs
         self._prefixes: set[str] = set()  # of the generated entry names
 
     def add(
@@ -129,7 +128,7 @@ class Scheduler:
         row = unnamed_row(self.queue, job, options)  # first, since its error explains swapped `job` and `cron`
         row = with_timing(row, timing_of(cron, timezone, self.config.timezone, missed, window))
         with self._lock():
-            entry = name_of(name, "name") if name is not None else self._name_for(row.job, row.steps, cron)
+            entry = name_of(name, "name") if name is not None else self._name_for(row, cron)
             if name is not None:
                 self._auto_named.pop(entry, None)
             self._added[entry] = with_name(row, entry)
@@ -243,20 +242,20 @@ class Scheduler:
         """Stop the scheduler."""
         self.stop()
 
-    def _name_for(self, new: NewJob, steps: Sequence[NewJob], cron: str) -> str:
-        """Generate a readable entry name. Refuse it if it would replace the same job with other arguments."""
-        shown, jobs = job_name(new), (replace(new, id=""), *steps)
+    def _name_for(self, row: ScheduleRow, cron: str) -> str:
+        """Generate a readable entry name. Refuse it if it would replace the same job with other settings."""
+        shown, added = job_name(row.job), (row.timezone, (replace(row.job, id=""), *row.steps))
         try:
-            definition = registry.find(new.name)  # drop the version, so that a newer one replaces this entry
+            definition = registry.find(row.job.name)  # drop the version, so that a newer one replaces this entry
             plain = shown if definition is None else definition.plain_name
             name = entry_name(plain, cron)
         except InvalidArgument as error:
             raise InvalidSchedule(f"job {shown!r} at {cron!r} needs a name of its own: give name=...") from error
         self._prefixes.add(f"{plain}@")
-        if self._auto_named.setdefault(name, jobs) != jobs:
+        if self._auto_named.setdefault(name, added) != added:
             raise InvalidSchedule(
                 f"job {shown!r} is scheduled at {cron!r} already, with other arguments or "
-                "options: give each a name=...",
+                "options, or in another time zone: give each a name=...",
                 job=shown,
             )
         return name

@@ -83,6 +83,8 @@ def timing_of(
     """Validate when an entry fires, and return its expression, zone, policy and window. Raises as `Cron` does."""
     if isinstance(line, str):  # pyright: ignore[reportUnnecessaryIsInstance] # users may give anything
         line = re.sub(r"[\t\r\n]", " ", line)  # as a crontab has it
+    if timezone is not None and not isinstance(timezone, str):  # pyright: ignore[reportUnnecessaryIsInstance] # as above
+        raise InvalidSchedule(f"timezone must be an IANA name such as 'Europe/Berlin', not a {type(timezone).__name__}")
     read = read_expression(text(line, "a cron expression", LINE_MAX), timezone, default_zone)
     window_s = DEFAULT_WINDOW_S[check_policy(missed)] if window is None else seconds(window, "window", above_zero=True)
     return read.line, read.timezone, check_policy(missed), window_s

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -136,6 +137,27 @@ def test_the_same_job_with_other_arguments_needs_a_name(queue: callboard.Queue):
     scheduler.add(SchedProcess(2), "*/5 * * * *", name="second")
     scheduler.remove("SchedProcess@any/5_any_any_any_any")
     scheduler.add(SchedProcess(3), "*/5 * * * *")
+
+
+def test_the_same_time_in_another_zone_needs_a_name(queue: callboard.Queue):
+    scheduler = Scheduler(queue)
+    scheduler.add(sched_report.bind(), "CRON_TZ=Europe/Berlin 0 6 * * *")
+    scheduler.add(sched_report.bind(), "0 6 * * *", timezone="Europe/Berlin")  # the same again: harmless
+    with pytest.raises(InvalidSchedule, match="give each a name"):
+        scheduler.add(sched_report.bind(), "CRON_TZ=Asia/Tokyo 0 6 * * *")
+    scheduler.add(sched_report.bind(), "CRON_TZ=Asia/Tokyo 0 6 * * *", name="tokyo")
+    scheduler.sync("shop")
+    assert [entry.timezone for entry in scheduler.list()] == ["Europe/Berlin", "Asia/Tokyo"]
+
+    next_release = Scheduler(queue)
+    next_release.add(sched_report.bind(), "CRON_TZ=Europe/Lisbon 0 6 * * *")
+    next_release.sync("shop")
+    assert [entry.timezone for entry in scheduler.list()] == ["Europe/Lisbon"]
+
+
+def test_a_time_zone_that_is_no_name_is_refused(queue: callboard.Queue):
+    with pytest.raises(InvalidSchedule, match="not a ZoneInfo"):
+        queue.schedules.put("report", sched_report.bind(), "@daily", timezone=ZoneInfo("Europe/Berlin"))
 
 
 @pytest.mark.parametrize("write", [Scheduler.start, lambda one: one.sync(f"p{id(one)}")], ids=["start", "sync"])
