@@ -102,7 +102,8 @@ def _settle(store: JobStore, digest: str, epoch: Epoch | None, own_id: str = "")
         ids, is_all = [entry.id for entry in requests], len(requests) < _PART
         if not ids or (is_all and own_id and own_id not in ids):
             return
-        former = _latest_of(store, map(replacements.request_in, requests))
+        claims = map(replacements.request_in, requests)
+        former = _latest_of(store, {key for one in claims for key in former_keys(one.key, one.aliases)})
         ids += [
             *(entry.list_name for entry in (*latest, *former)),
             *(replacements.request_in(one).pusher.job_id for one in requests),
@@ -112,10 +113,8 @@ def _settle(store: JobStore, digest: str, epoch: Epoch | None, own_id: str = "")
             return
 
 
-def _latest_of(store: JobStore, requests: Iterable[Request]) -> Sequence[KvEntry]:
-    """Return the `latest` entries of the former forms of these requests' key."""
-    keys = sorted({key for one in requests for key in former_keys(one.key, one.aliases)})
-    ids = [_LATEST + replacements.digest_of_key(key) for key in keys]
+def _latest_of(store: JobStore, keys: Iterable[str]) -> Sequence[KvEntry]:
+    ids = [_LATEST + replacements.digest_of_key(key) for key in sorted(keys)]
     return store.read_entries([ByIds(DATA, ids)]).entries[0] if ids else ()
 
 
@@ -182,7 +181,7 @@ def decide(
 
 def live_holder(store: JobStore, key: str) -> str | None:
     """Return the id of the job that a push with this key would cancel, if any."""
-    latest = _latest_of(store, key)
+    latest = _latest_of(store, [key])
     return next(
         (job_id for job_id, state in states_of(store, [one.list_name for one in latest]).items() if state in LIVE), None
     )
