@@ -14,7 +14,7 @@ from callboard.core.errors import CodecError, QueueError
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.monitoring import causes
 from callboard.core.monitoring.attention import DIED, burst
-from callboard.core.monitoring.causes import OTHERS, WRAPPERS, Cause, Count, Counted, added, group_of
+from callboard.core.monitoring.causes import OTHERS, WRAPPERS, Cause, Count, Counted, added, group_of, without_messages
 from callboard.core.monitoring.stored_causes import count_on, read_counted
 from callboard.core.records import JobState
 from callboard.core.storage.wrappers import is_wrapper
@@ -65,7 +65,7 @@ class Group(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The group's id in commands. It reveals nothing of the error messages."""
+        """The group's id in commands and links."""
         return self.cause.key
 
     @property
@@ -89,6 +89,7 @@ class Failed(NamedTuple):
         whole: False while counting is in progress.
         rare: Jobs that are unreadable, or whose causes are too many and too rare to track.
         parents: Parent jobs and workflows that only repeat another group's failure, and so are in no group.
+        redacted_groups: The groups for users who may not see error messages.
     """
 
     groups: tuple[Group, ...]
@@ -97,6 +98,12 @@ class Failed(NamedTuple):
     whole: bool
     rare: int = 0
     parents: int = 0
+    redacted_groups: tuple[Group, ...] = ()
+
+    def redacted(self) -> Failed:
+        """Return the summary in which nothing depends on an error message, not even a key."""
+        merged = len(self.groups) - len(self.redacted_groups)
+        return self._replace(groups=self.redacted_groups, reasons=self.reasons - merged)
 
     @property
     def urgent(self) -> list[Group]:
@@ -166,24 +173,19 @@ class Failures:
         own = {known: job for known, job in found.items() if not self._repeats[job.id]}
         advice = remedies(store, list(own.values()))
         skipped = skip_reasons(store, [one.retry for one in advice.values()]) if advice else {}
-        groups = tuple(
-            Group(
-                known,
-                advice[job.id],
-                self._outcome(known, records),
-                self._tried.get(known.cause, ("",))[0],
-                doubt,
-                advice[job.id].retry.id not in skipped,
-            )
-            for known, job in own.items()
-        )
+
+        def group(known: Known) -> Group:
+            remedy, trial = advice[known.newest.id], self._tried.get(known.cause, ("",))[0]
+            return Group(known, remedy, self._outcome(known, records), trial, doubt, remedy.retry.id not in skipped)
+
         return Failed(
-            groups,
+            tuple(map(group, own)),
             len(sums) - len(found) + len(own),
             seen,
             whole,
             rare + counted.unread,
             sum(known.jobs for known in found if known not in own),
+            tuple(map(group, without_messages(own))),
         )
 
     def _count(self, store: JobStore, failed: int, now_ms: int) -> None:

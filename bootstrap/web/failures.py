@@ -26,7 +26,7 @@ _TRIALS: Final = {
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables."""
     snapshot = context.now
-    groups, number, seen, whole, rare, parents = snapshot.failed
+    groups, number, seen, whole, rare, parents, _ = snapshot.failed
     failed = snapshot.status.jobs.failed_jobs
     reasons = f"{number:,} or more reasons" if rare > 0 or not whole else count(number, "reason")
     sentence = (

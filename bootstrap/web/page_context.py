@@ -121,8 +121,9 @@ class PageContext:
 
     @property
     def now(self) -> Snapshot:
-        """The cluster snapshot that all viewers share."""
-        return self.reads.get("snapshot", lambda: read_snapshot(self.client, self.kept))
+        """The cluster snapshot that all viewers share, with its failures redacted for this user."""
+        now = self.reads.get("snapshot", lambda: read_snapshot(self.client, self.kept))
+        return now if self.person.sees else replace(now, failed=now.failed.redacted())
 
     def read(self, function: Callable[[JobStore, *Arguments], T], *arguments: *Arguments) -> T:
         """Return `function(store, *arguments)`, which is called once for all viewers."""

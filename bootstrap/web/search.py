@@ -131,7 +131,9 @@ class Query:
         sees = context.person.sees
         texts = _texts(context.shown(job._replace(result=None, history=())) if sees else job, sees=sees)
         if any(term.key == "cause" for term in terms):  # of the stored error, as on the Failures page
-            texts["cause"] = (*texts.get("cause", ()), cause_of(job.name, read_error(job.error)).key)
+            cause = cause_of(job.name, read_error(job.error))
+            keys = (cause.without_message().key, *([cause.key] if sees else []))
+            texts["cause"] = (*texts.get("cause", ()), *keys)
         if any(term.key == "version" for term in terms):  # as in `JobFilter`, the name may then lack it
             texts["name"] += (job.name.partition("@")[0],)
         return all(_term_matches(term, self.as_tags[term], texts) for term in terms)

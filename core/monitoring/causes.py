@@ -38,6 +38,8 @@ _OTHERS: Final = re.compile(
 )
 _VARYING: Final = re.compile(r"\d+|(?<=did not complete, first )[^\s;]+")  # the second: the id of a workflow's job
 _TEXT_MAX: Final = 200
+_ANY_MESSAGE: Final = "0"
+"""The place of a cause that covers all messages. No other has it, since messages lose their digits."""
 
 
 class Cause(NamedTuple):
@@ -55,8 +57,12 @@ class Cause(NamedTuple):
 
     @property
     def key(self) -> str:
-        """A digest that identifies the cause in counts and commands without revealing error text."""
+        """A digest that identifies the cause in counts and commands. It can confirm a guess at the message."""
         return hashlib.sha256(repr(tuple(self)).encode("utf-8", "surrogatepass")).hexdigest()[:32]
+
+    def without_message(self) -> Cause:
+        """Return the cause for a user who may not see error messages."""
+        return self if self.in_code else self._replace(place=_ANY_MESSAGE)
 
 
 class Failure(NamedTuple):
@@ -219,6 +225,25 @@ def group_of(count: Count, newest: JobRecord, now_ms: int) -> Group:
         count.oldest_ms,
         tuple(count.minutes.get(minute, 0) for minute in range(last - PAST_MINUTES + 1, last + 1)),
     )
+
+
+def without_messages(groups: Iterable[Group]) -> list[Group]:
+    """Merge the groups that differ only in their messages, and return all, the largest first."""
+    alike: dict[Cause, list[Group]] = {}
+    for group in groups:
+        alike.setdefault(group.cause.without_message(), []).append(group)
+    merged = [
+        Group(
+            cause,
+            "",
+            sum(one.jobs for one in some),
+            max((one.newest for one in some), key=lambda newest: newest.finished_ms),
+            min(one.oldest_ms for one in some),
+            tuple(map(sum, zip(*(one.minutes for one in some), strict=True))),
+        )
+        for cause, some in alike.items()
+    ]
+    return sorted(merged, key=lambda group: -group.jobs)
 
 
 def cause_of(name: str, error: ErrorRecord) -> Cause:

@@ -167,7 +167,8 @@ def _changed(store: JobStore, slices: Sequence[Slice]) -> list[int]:
 def failed_for(store: JobStore, key: str, until_ms: int, most: int) -> Iterator[list[JobRecord]]:
     """Yield, in pages and newest first, up to `most` jobs that failed with this cause key by `until_ms`."""
     for jobs in _pages(store, PageMark(until_ms, NUMBER_MAX), None, PAGE_MAX) if most > 0 else ():
-        found = [job for job in jobs if cause_of(job.name, read_error(job.error)).key == key][:most]
+        causes = ((job, cause_of(job.name, read_error(job.error))) for job in jobs)
+        found = [job for job, cause in causes if key in {cause.key, cause.without_message().key}][:most]
         most -= len(found)
         yield found
         if not most:

@@ -112,3 +112,25 @@ def test_a_stored_count_of_an_earlier_grouping_is_not_continued(queue, clock):
     ((entry,),) = store.read_entries([ByIds(CAUSES, ["failed"])]).entries
     store.apply_changes([Change([Put(CAUSES, "failed", encode(decode(entry.data)[:2]))])])
     assert read_counted(store) == Counted()
+
+
+def test_a_role_that_may_not_see_messages_cannot_confirm_a_guess(queue, clock, monkeypatch):
+    monkeypatch.setattr("callboard.core.monitoring.causes.is_own", lambda _: False)  # as for an installed app
+    ids = fail(queue, clock, invoice.bind("UK"), invoice.bind("FR"), invoice.bind("FR"))
+    keys = re.findall(r'name="cause" value="(\w+)"', Board(DEFAULT_STORE).page("failures"))
+    assert len(keys) == 2
+    board = Board(DEFAULT_STORE, "operate", seeing=Role.DELETE)
+    page = board.page("failures")
+    for key in keys:
+        assert key not in page + board.page()
+        assert "No job matches." in board.page("jobs", q=f"state:failed cause:{key}")
+        assert board.give("retry-one", cause=key).status_code == 404
+
+    assert "3 jobs failed permanently, for 1 reason." in page
+    (href,) = re.findall(r'href="([^"]*)" aria-label="Jobs:', page)
+    assert set(re.findall(r'name="id" value="(\w+)"', board.http.get(unescape(href)).text)) == set(ids)
+    for country in ("UK", "FR"):
+        monkeypatch.setitem(RATES, country, {"vat": 0.2})
+    (form,) = [one for one in re.findall(r"(?s)<form.*?</form>", try_one(board, queue, clock)) if "the other 2" in one]
+    board.confirm(**hidden_fields(form))
+    assert "Retry: 2 of 2 done." in board.page("failures")
