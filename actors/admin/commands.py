@@ -394,6 +394,7 @@ class Commands:
             for _, pool in sorted(parts.pools.copy().items())
             for job in pool.executor.running()
         ]
+        readiness = [(pool.report, pool.executor.readiness()) for pool in list(parts.pools.values())]
         return NodeStatus(
             node=parts.info.node,
             boot_id=parts.info.boot_id,
@@ -408,9 +409,6 @@ class Commands:
             version=parts.info.version,
             usage=parts.usage(),
             scraped=now_s - parts.scraped_s[0] < SCRAPED_S,
-            unready={
-                pool.report.name: found
-                for pool in list(parts.pools.values())
-                if pool.report.slots and (found := pool.executor.readiness()).is_notable
-            },
+            unready={pool.name: found for pool, found in readiness if pool.slots and found.is_notable},
+            turns=tuple(share.queue for pool, found in readiness if found.turns for share in pool.queues),
         )

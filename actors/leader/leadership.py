@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING, TypeVar, TypeVarTuple
 
 from callboard.actors.framework.base import ELECTOR, Actor, Component, Parts, handles
-from callboard.core.errors import StaleEpoch, StoreError, TermRefused, Unavailable
+from callboard.core.errors import QueueError, StaleEpoch, StoreError, TermRefused, Unavailable
 from callboard.core.messages import Message, Progress, StepDown, Trust
 from callboard.core.records import Epoch, Term, TermClaim
 
@@ -62,10 +62,31 @@ class Leadership(Actor):
         before = self.parts.store.fence()
         if (before.owner, before.term_number) != (term.owner, term.number):  # else the other actor has begun the term
             self.parts.deposed[0] = before.owner if before.owner != term.owner else ""
-        self._epoch = self.parts.store.begin_term(claim)
+        try:
+            self._epoch = self.parts.store.begin_term(claim)
+        except TermRefused:
+            if not self._has_backend_gone_back(term, claim):
+                raise
+            self.emit("cluster.restored", term=term.number, last_term=before.term_number)
+            self.parts.store.adopt(claim.cluster_id, claim.backend)
+            self._epoch = self.parts.store.begin_term(claim)
         self.parts.epoch[0] = self._epoch.number
         self.parts.led.add(self._epoch.number)
         return self._epoch
+
+    def _has_backend_gone_back(self, term: Term, claim: TermClaim) -> bool:
+        """Return True if the store's own backend still renews a term that the store has just refused as too old.
+
+        A backend ends a term before it grants a higher number. So this one has lost its later terms, as when it is
+        restored from a backup. The store's epochs grow all the same, and fence off whoever led in those terms.
+        """
+        fence = self.parts.store.fence()
+        if (fence.cluster_id, fence.backend) != (claim.cluster_id, claim.backend):
+            return False
+        try:
+            return self.parts.cluster.renew(term, term.ttl_s)
+        except QueueError:  # nothing is proven, and the Elector logs the outage
+            return False
 
 
 class LeaderTopics(Component):

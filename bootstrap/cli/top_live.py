@@ -16,13 +16,13 @@ from prompt_toolkit.styles import Style
 from callboard.core.errors import QueueError
 from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.messages import Done, Message, RetryAllFailed, Scale, SetPaused
-from callboard.core.monitoring.attention import jobs_wait, most_telling
+from callboard.core.monitoring.attention import STUCK_KINDS, jobs_wait, most_telling
 from callboard.core.monitoring.forecast import RECENT_MINUTES
 from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.state_names import BACKLOG, jobs_in_state
 from callboard.core.monitoring.waiting import Waits
 from callboard.core.text.printable import count, fitted, printable
-from callboard.reads.status import blocked_queues, long_step_since_ms, queues_behind, stuck_of
+from callboard.reads.status import blocked_queues, long_step_since_ms, queues_behind
 from callboard.web.snapshot import Kept, read_snapshot
 from callboard.web.upcoming import describe_stop, empties, outage_advice, outlook, rate_text, waiting_text
 
@@ -98,7 +98,7 @@ def _details(snapshot: Snapshot, at: Callable[[float | None], str]) -> str:
 
 
 def _nodes(status: Status) -> str:
-    nodes, busy = len(status.nodes), min(status.slots, sum(queue.running for queue in status.queues))
+    nodes, busy = len(status.nodes), status.busy_slots
     slots = f"{busy:,} of {count(status.slots, 'slot')} {'is' if busy == 1 else 'are'} busy"
     leads = f"{status.leader} leads {nodes:,} nodes" if nodes > 1 else f"{status.nodes[0].node} is the only node"
     return f"{leads}; {slots}."
@@ -151,15 +151,17 @@ def _closed(queues: Sequence[QueueView]) -> str:
 
 def _problems(snapshot: Snapshot, room: int) -> list[str]:
     """Return the problems that need attention. If not all fit, the last line counts the rest."""
-    stuck = stuck_of(snapshot.status)
-    urgent = [str(one) for one in snapshot.status.stalls]
+    problems = snapshot.status.problems
+    stuck = [one for one in problems if one.kind in STUCK_KINDS]
+    said = {*STUCK_KINDS, "leader", "failed"}  # the last two by the sentences above
+    urgent = [one.message for one in problems if one.kind not in said and one.status != "healthy"]
     urgent += [f"{group.number} {group.cause.name} failed: {group.cause.kind}" for group in snapshot.failed.urgent]
     total = len(urgent) + len(stuck)
     most = max(0, room - (total > room))
-    problems = [*urgent, *(f"{one.what}: {one.text}" for one in most_telling(stuck, max(0, most - len(urgent))))][:most]
+    lines = [*urgent, *(one.message for one in most_telling(stuck, max(0, most - len(urgent))))][:most]
     if total > most and room:
-        problems.append(f"{total - most:,} {'more ' if most > 0 else ''}wait for a person")
-    return problems
+        lines.append(f"{total - most:,} {'more ' if most > 0 else ''}wait for a person")
+    return lines
 
 
 def _window(snapshot: Snapshot, chosen: str, room: int) -> Sequence[QueueView]:

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from callboard.control.stalls import read_stalls
+from callboard.control.stalls import ask_nodes, read_stalls
 from callboard.core.celery_broker.retries import latest_job
 from callboard.core.durable.dependents import awaited_by_end
 from callboard.core.durable.sagas import undone_by
@@ -27,8 +27,9 @@ from callboard.core.limits.wait_reason import WaitingJob, describe_turn
 from callboard.core.monitoring.competing_backlogs import competing_backlogs
 from callboard.core.monitoring.family import ChildView, describe_progress
 from callboard.core.monitoring.held_keys import describe_release
-from callboard.core.monitoring.job_waits import waiting_since_ms
+from callboard.core.monitoring.job_waits import is_unstarted, waiting_since_ms
 from callboard.core.monitoring.runnable import read_sample
+from callboard.core.monitoring.stalls import waits_for_turn
 from callboard.core.monitoring.waits import key_waits, read_keys
 from callboard.core.monitoring.why import WaitContext, describe_stall, why
 from callboard.core.records import JobState, UnroutableJobs
@@ -47,12 +48,14 @@ from callboard.reads.inboxes import read_inbox
 from callboard.reads.sleepers import sleeper_of, sleepers_in
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from callboard.client import Client
     from callboard.core.monitoring.minutes import History
     from callboard.core.monitoring.stalls import Stall
     from callboard.core.monitoring.why import Reason
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord
+    from callboard.core.records import JobRecord, SessionView
 
 
 def reason_of(
@@ -95,6 +98,11 @@ def reason_of(
         stall=None if waiting_since_ms(row, now_ms) is None else _stall_of(client, row.queue),
     )
     reason = why(row, context)
+    if _waits_for_turn(client, row, sessions):
+        return reason._replace(
+            sentence=f"it was lost when a worker process of node {row.node} died, and waits for its turn to run alone, "
+            "which shows whether it was the cause"
+        )
     if names_backlogs:
         reason = _with_backlogs(store, row, context, reason)
     if not (context.remedy and context.remedy.is_refused):
@@ -115,6 +123,14 @@ def reason_of(
 def _stall_of(client: Client, queue: str) -> Stall | None:
     keys = client._keys  # noqa: SLF001  # pyright: ignore[reportPrivateUsage] - secrets stay off the public class
     return next(iter(read_stalls(client.store, [queue], keys=keys)), None)
+
+
+def _waits_for_turn(client: Client, row: JobRecord, sessions: Sequence[SessionView]) -> bool:
+    if not (row.losses and is_unstarted(row)):
+        return False
+    keys = client._keys  # noqa: SLF001  # pyright: ignore[reportPrivateUsage] - secrets stay off the public class
+    own = [view for view in sessions if view.info.node == row.node]
+    return waits_for_turn(row, ask_nodes(client.store, keys, own).values())
 
 
 def _with_backlogs(store: JobStore, row: JobRecord, context: WaitContext, reason: Reason) -> Reason:

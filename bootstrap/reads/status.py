@@ -202,7 +202,7 @@ class QueueView:
             return "most slots are busy"
         if self.idle_slots:
             return f"{self.idle_slots:,} {'slot is' if self.idle_slots == 1 else 'slots are'} idle, so more won't help"
-        return "no slot is idle" if self.slots else ""
+        return "no slot is idle" if self.slots and not self.blocked else ""
 
     @property
     def busy(self) -> str:
@@ -283,6 +283,12 @@ class Status:
     unready: tuple[UnreadyPool, ...] = ()
     stalls: tuple[Stall, ...] = ()
     problems: tuple[Problem, ...] = ()
+
+    @property
+    def busy_slots(self) -> int:
+        """The jobs that run on live nodes. A pool that was scaled down keeps its slots until their jobs end."""
+        most = max(self.slots, sum(node.busy or 0 for node in self.nodes))
+        return min(most, sum(queue.running for queue in self.queues))
 
     def to_dict(self) -> dict[str, Any]:
         """Return the status as plain data, for JSON."""

@@ -1,22 +1,20 @@
-"""What needs attention on the overview, the most severe first."""
+"""What needs attention on the overview: the status's problems, the last hour's failed jobs, and backlogs."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.monitoring.anomalies import BACK_MS
-from callboard.core.monitoring.attention import most_telling
-from callboard.core.monitoring.changes import DEPLOY
+from callboard.core.monitoring.attention import STUCK_KINDS, most_telling
+from callboard.core.monitoring.job_problems import deploy_before
 from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.search import typed
-from callboard.core.monitoring.throughput import failing_names, failing_since
+from callboard.core.monitoring.throughput import failing_since
 from callboard.core.storage.ids import FLOW_NAME, is_compensation
 from callboard.core.text.printable import count
 from callboard.reads.progress import count_compensations
-from callboard.reads.status import queues_behind, stuck_of
+from callboard.reads.status import queues_behind
 from callboard.web.access import Role
 from callboard.web.axis import changes_since, link_to
-from callboard.web.failed import PAST_MINUTES
 from callboard.web.failure_commands import buttons_of
 from callboard.web.failures import REFUSED, is_refused
 from callboard.web.upcoming import outage_advice
@@ -24,7 +22,7 @@ from callboard.web.upcoming import outage_advice
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from callboard.core.monitoring.attention import Stuck
+    from callboard.core.monitoring.problems import Problem
     from callboard.web.commands import Ask
     from callboard.web.failed import Group
     from callboard.web.page_context import PageContext
@@ -32,9 +30,10 @@ if TYPE_CHECKING:
 SHOWN_MAX: Final = 20
 """The most causes of failures that are listed, and likewise reasons why jobs are stuck."""
 _ALIKE_MAX: Final = 5
+_OUTAGES: Final = ("leader", "stalled")
 
 
-class Problem(NamedTuple):
+class Row(NamedTuple):
     """A row of Needs attention. Buttons in `commands` replace the link `label`.
 
     Attributes:
@@ -54,56 +53,67 @@ class Problem(NamedTuple):
     note: str = ""
 
 
-def problems(context: PageContext) -> list[Problem]:
+def problems(context: PageContext) -> list[Row]:
     """Return the rows."""
-    kinds = _outages, _failures, _compensations, _warnings, _stuck, _backlogs
+    kinds = _outages, _failures, _compensations, _others, _stuck, _backlogs
     return [row for kind in kinds for row in kind(context)]
 
 
-def _outages(context: PageContext) -> Iterator[Problem]:
+def _of_kinds(context: PageContext, *kinds: str) -> list[Problem]:
+    return [one for one in context.now.status.problems if one.kind in kinds]
+
+
+def _row(context: PageContext, problem: Problem, href: str) -> Row:
+    """Return a row with a problem's own words."""
+    what, _, text = problem.text.removeprefix("queue ").partition(": ")
+    if problem.detail and context.person.sees:
+        text = f"{text}: {problem.detail}"
+    since = "" if problem.since_ms is None else context.when(problem.since_ms)
+    tone = "" if problem.status == "healthy" else problem.status
+    return Row(what, text, href, tone=tone, headline=what, since=since)
+
+
+def _outages(context: PageContext) -> Iterator[Row]:
     status, to = context.now.status, context.to
-    if status.leader is None and status.queues:
-        what = "No node leads" if status.nodes else "No node runs"
-        yield Problem(what, outage_advice(status), to.page("nodes"), tone="critical", headline=what)
-    for stall in status.stalls[:_ALIKE_MAX]:
-        what, _, text = str(stall).removeprefix("queue ").partition(": ")
-        yield Problem(what, text, to.queue(stall.queue), tone="critical", headline=what)
+    if not status.nodes and status.queues:
+        yield Row("No node runs", outage_advice(status), to.page("nodes"), tone="critical", headline="No node runs")
+    for problem in _of_kinds(context, "leader"):
+        yield _row(context, problem, to.page("nodes"))._replace(what="No node leads", headline="No node leads")
+    yield from (_row(context, one, to.queue(one.queue)) for one in _of_kinds(context, "stalled")[:_ALIKE_MAX])
 
 
-def _failures(context: PageContext) -> Iterator[Problem]:
-    """Yield the urgent causes of failures, the job types that fail with attempts left, and refused jobs."""
+def _failures(context: PageContext) -> Iterator[Row]:
+    """Yield the urgent causes of failures, the job types that keep failing, and refused jobs."""
     now, to = context.now, context.to
-    minute = now.now_ms // MINUTE_MS
-    failing = context.reads.get("failing", lambda: failing_names(now.runs, minute))
+    failing = {one.name: one for one in _of_kinds(context, "failing")}
     groups = [one for one in now.failed.groups if one.urgent or (one.cause.name in failing and any(one.known.minutes))]
     for group in groups[:SHOWN_MAX]:
         name = "workflow" if group.cause.name == FLOW_NAME else group.cause.name
-        row = Problem(
+        row = Row(
             f"{group.number} {name} failed",
             f"{group.cause.kind}: {context.message(group)}",
             to.page("failures"),
             commands=buttons_of(context, group),
             note=REFUSED if is_refused(context, group) else "",
         )
-        yield _with_beginning(context, row, name, _began_ms(context, group), group)
+        began_ms = _began_ms(context, group)
+        yield _with_beginning(context, row, name, began_ms, _deploy_before(context, group, began_ms))
     if more := len(groups[SHOWN_MAX:]):
-        yield Problem(f"{more:,} more", "reason" if more == 1 else "reasons", to.page("failures"), "See all")
+        yield Row(f"{more:,} more", "reason" if more == 1 else "reasons", to.page("failures"), "See all")
+    # The rows above stand for their job types, unless those also have retries that are held.
     listed = {group.cause.name for group in groups}
-    for name, runs in [one for one in failing.items() if one[0] not in listed and one[1].retried][:_ALIKE_MAX]:
-        error = f" with {runs.chief_error}" if runs.chief_error else ""
-        text = f"{runs.raised:,} of {runs.ended:,} recent runs failed{error}, and have attempts left"
-        row = Problem(f"{name} keeps failing", text, to.page("jobs", q=typed("name", name)))
-        first = failing_since(now.runs, name, minute)
-        if first is None and min(now.runs) <= minute - PAST_MINUTES:
-            yield row._replace(tone="critical", headline=row.what, since="over an hour ago")
+    for problem in [one for name, one in failing.items() if name not in listed or one.is_held][:_ALIKE_MAX]:
+        row = _row(context, problem, to.page("jobs", q=typed("name", problem.name)))
+        if problem.since_ms is None:
+            yield row._replace(tone="critical", since="over an hour ago")
         else:
-            yield _with_beginning(context, row, name, (first or min(now.runs)) * MINUTE_MS)
+            yield _with_beginning(context, row, problem.name, problem.since_ms, problem.deploy)
     refused = sum(group.known.jobs for group in groups[:SHOWN_MAX] if is_refused(context, group))
-    for warning in (one for one in now.status.warnings if one.kind == "refused"):
+    for warning in _of_kinds(context, "refused"):
         what = warning.text.partition(": ")[0]
         headline, _, jobs_behind = what.partition(", ")
-        if jobs_behind or warning.value != refused:  # otherwise the rows above have said it all
-            yield Problem(what, "", to.page("failures"), headline=headline, note=REFUSED)
+        if jobs_behind or warning.count != refused:  # otherwise the rows above have said it all
+            yield Row(what, "", to.page("failures"), headline=headline, note=REFUSED)
 
 
 def _began_ms(context: PageContext, group: Group) -> int:
@@ -114,34 +124,31 @@ def _began_ms(context: PageContext, group: Group) -> int:
     return group.known.oldest_ms if minute is None else minute * MINUTE_MS
 
 
-def _with_beginning(
-    context: PageContext, row: Problem, name: str, began_ms: int, group: Group | None = None
-) -> Problem:
-    """Add when a job type began to fail, and the last deploy in the hours before."""
-    minute = began_ms // MINUTE_MS
+def _deploy_before(context: PageContext, group: Group, began_ms: int) -> str:
+    """Return the last deploy in the hours before a cause's failures began."""
     # Statistics only tell the minute. A deploy that came after one of its failures may be the fix.
-    failures_ms = (group.known.oldest_ms, group.known.newest.finished_ms) if group else ()
-    until_ms = min([(minute + 1) * MINUTE_MS - 1, *(at_ms for at_ms in failures_ms if at_ms >= began_ms)])
-    versions = [
-        str(one.fields.get("version"))
-        for one in changes_since(context, 0).changes
-        if one.what == DEPLOY and one.before and began_ms - BACK_MS <= one.at_ms <= until_ms
-    ]
+    failures_ms = (group.known.oldest_ms, group.known.newest.finished_ms)
+    minute_end_ms = (began_ms // MINUTE_MS + 1) * MINUTE_MS - 1
+    until_ms = min([minute_end_ms, *(at_ms for at_ms in failures_ms if at_ms >= began_ms)])
+    return deploy_before(changes_since(context, 0).changes, began_ms, until_ms)
+
+
+def _with_beginning(context: PageContext, row: Row, name: str, began_ms: int, deploy: str) -> Row:
+    """Add when a job type began to fail, and the deploy before that."""
     row = row._replace(tone="critical", since=context.when(began_ms))
-    if not versions:
+    if not deploy:
         return row._replace(headline=f"{name} began to fail at {row.since}")
-    return row._replace(
-        headline=f"{name} began to fail after deploy {versions[-1]}", deploy=(versions[-1], link_to(context, minute))
-    )
+    link = link_to(context, began_ms // MINUTE_MS)
+    return row._replace(headline=f"{name} began to fail after deploy {deploy}", deploy=(deploy, link))
 
 
-def _compensations(context: PageContext) -> Iterator[Problem]:
+def _compensations(context: PageContext) -> Iterator[Row]:
     """Sum up the last hour's compensations, if a saga or a compensation has failed in it."""
     recent = [one for one in context.now.failed.groups if any(one.known.minutes)]
     if any(one.remedy.compensated or is_compensation(one.known.newest.id, one.cause.name) for one in recent):
         total, by_state = context.read(count_compensations)
         if total.number:
-            yield Problem(
+            yield Row(
                 f"{total} {'saga was' if str(total) == '1' else 'sagas were'} compensated",
                 f"in the last hour: {', '.join(f'{jobs:,} {state}' for state, jobs in by_state.items())}",
                 context.to.page("workflows", kind="compensations"),
@@ -149,49 +156,55 @@ def _compensations(context: PageContext) -> Iterator[Problem]:
             )
 
 
-def _warnings(context: PageContext) -> Iterator[Problem]:
-    status, nodes = context.now.status, context.to.page("nodes")
-    for warning in status.warnings:
-        if warning.kind != "refused":
-            what = "Jobs wait behind a failed one" if warning.kind == "held_key" else "The store needs attention"
-            yield Problem(what, warning.text, "", tone=warning.status, headline=what)
-    for pool in status.unready[:_ALIKE_MAX]:
-        text = pool.describe(details=context.person.sees)
-        row = Problem("Not ready:", text, nodes, headline=f"{pool.node} lacks worker processes")
-        yield row if pool.needs_attention else row._replace(tone="", headline="")
-    for outlier in status.outliers:
-        what, _, text = str(outlier).partition(": ")
-        yield Problem(f"{what}:", text, nodes, headline=what)
+def _others(context: PageContext) -> Iterator[Row]:
+    """Yield the problems of all kinds that have no function of their own here."""
+    left_out = {*_OUTAGES, *STUCK_KINDS, "failing", "refused"}
+    for kind in dict.fromkeys(one.kind for one in context.now.status.problems if one.kind not in left_out):
+        yield from (_other_row(context, one) for one in _of_kinds(context, kind)[:_ALIKE_MAX])
 
 
-def _stuck(context: PageContext) -> Iterator[Problem]:
-    found = stuck_of(context.now.status)
+def _other_row(context: PageContext, problem: Problem) -> Row:
+    to = context.to
+    match problem.kind:
+        case "failed":
+            return _row(context, problem, to.page("failures"))._replace(headline="")
+        case "cron_failed" | "cron_skipped":
+            return _row(context, problem, to.page("schedule"))._replace(headline="")
+        case "unready":
+            return _row(context, problem, to.page("nodes"))._replace(headline=f"{problem.about} lacks worker processes")
+        case "ejected":
+            return _row(context, problem, to.page("nodes"))._replace(tone="warning")
+        case _:
+            what = "Jobs wait behind a failed one" if problem.kind == "held_key" else "The store needs attention"
+            return Row(what, problem.text, "", tone=problem.status, headline=what)
+
+
+def _stuck(context: PageContext) -> Iterator[Row]:
+    found = _of_kinds(context, *STUCK_KINDS)
     yield from (_stuck_row(context, one) for one in most_telling(found, SHOWN_MAX))
     if more := len(found[SHOWN_MAX:]):
-        yield Problem(f"{more:,} more", "of these", context.to.page("queue", stuck="yes"), "See all")
+        yield Row(f"{more:,} more", "of these", context.to.page("queue", stuck="yes"), "See all")
 
 
-def _stuck_row(context: PageContext, one: Stuck) -> Problem:
+def _stuck_row(context: PageContext, one: Problem) -> Row:
     to, blocked = context.to, [queue.queue for queue in context.now.status.queues if queue.blocked]
+    if not one.queues:  # a job name is paused
+        return _row(context, one, to.page("jobs", q=typed("name", one.name)))._replace(tone="warning")
     label = {"paused": "Resume", "stopped": "Start it", "limit": "Allow more"}.get(one.kind, "View")
     about = to.flow(one.about) if one.kind == "step" else to.page("work", key=one.about)
     headline = "" if one.kind == "step" else f"Jobs in {one.queue} can't start"
     if blocked:
         headline = f"{len(blocked):,} queues are blocked" if blocked[1:] else f"{blocked[0]} is blocked"
-    return Problem(
-        one.what,
-        one.text,
-        about if one.about else to.queue(one.queue),
-        label if context.may(Role.OPERATE) else "View",
-        headline=headline,
+    return _row(context, one, about if one.about else to.queue(one.queue))._replace(
+        label=label if context.may(Role.OPERATE) else "View", tone="warning", headline=headline
     )
 
 
-def _backlogs(context: PageContext) -> Iterator[Problem]:
+def _backlogs(context: PageContext) -> Iterator[Row]:
     behind = sorted(queues_behind(context.now.status, context.now.now_ms), key=lambda one: -one.waits.due)
     for queue in behind[:_ALIKE_MAX]:
         what, since_ms = f"{queue.queue} is behind", queue.waits.due_since_ms
-        yield Problem(
+        yield Row(
             what,
             "; ".join(filter(None, (f"by {count(queue.waits.due, 'job')}", queue.slots_verdict))),
             context.to.queue(queue.queue),

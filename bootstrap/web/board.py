@@ -55,7 +55,7 @@ def _figures(context: PageContext) -> list[Figure]:
     failed, lately = status.jobs.failed_jobs, sum(sum(one.known.minutes) for one in now.failed.groups)
     longest = now.age(earliest(one.waits.since_ms for one in queues))
     backlog = f"{sum(one.waits.jobs for one in queues):,}{'+' * any(one.waits.at_least for one in queues)}"
-    running = min(status.slots, sum(one.running for one in queues))
+    running = status.busy_slots
     # A sleeper with keys or a tenant is listed as waiting, any other as delayed.
     keyed = sum(one.in_line - one.waits.unadmitted for one in queues)
     asleep = to.page("jobs", q=f"state:{'waiting' if 2 * keyed > status.sleeping.number else 'delayed'}")

@@ -13,7 +13,7 @@ from callboard.core.monitoring.waiting import earliest
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.records import JobState
 from callboard.core.text.printable import count, span
-from callboard.reads.status import blocked_queues, stuck_of
+from callboard.reads.status import blocked_queues
 from callboard.web import charts
 from callboard.web.access import Role
 from callboard.web.axis import recent_commands
@@ -68,7 +68,7 @@ def listed(context: PageContext) -> dict[str, Any]:
     """Return the list's template variables. `q` filters by name, and `stuck` by need for attention."""
     typed, only_stuck = context.query.get("q", "").strip()[:_TYPED_MAX], bool(context.query.get("stuck"))
     queues = context.now.status.queues
-    stuck = {one.queue for one in stuck_of(context.now.status)} | {one.queue for one in queues if one.stalled}
+    stuck = {queue for problem in context.now.status.problems for queue in problem.queues}
     found = [one for one in queues if typed.lower() in one.queue.lower() and (one.queue in stuck or not only_stuck)]
     found.sort(key=lambda one: one.queue.lower() != typed.lower())
     which = (f" with “{typed}” in the name" if typed else "") + (" needing attention" if only_stuck else "")
@@ -112,7 +112,7 @@ def queue_table(context: PageContext, queues: Sequence[QueueView], *, with_total
     ]
     if with_totals and every[1:]:
         slots = now.status.slots
-        rows.insert(0, row(None, every, f"{min(slots, sum(one.running for one in every)):,} of {slots:,}"))
+        rows.insert(0, row(None, every, f"{now.status.busy_slots:,} of {slots:,}"))
     return {"listed": rows, "span": (now.now_ms + MINUTE_MS, minutes)}
 
 

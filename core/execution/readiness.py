@@ -23,12 +23,14 @@ class Readiness:
         ready: The slots that count. Only they get jobs.
         waited_s: Seconds since all slots were ready, or since the pool's start.
         error: Why the last start of a worker process failed. Empty if none has failed in that time.
+        turns: The number of lost jobs that wait for their turn in an extra process, after a crash.
     """
 
     slots: int
     ready: int
     waited_s: float = 0.0
     error: str = ""
+    turns: int = 0
 
     @property
     def is_notable(self) -> bool:

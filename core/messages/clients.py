@@ -60,6 +60,7 @@ class NodeStatus(Message, frozen=True):
         unready: The pools whose worker processes fail to start, or are slow to, by name.
         usage: Its recent CPU and memory. None on macOS and Windows, and until its first reading.
         mailboxes: The number of messages that wait for each actor, by name.
+        turns: The queues in whose pools lost jobs wait for their turn after a crash.
     """
 
     node: str
@@ -76,6 +77,7 @@ class NodeStatus(Message, frozen=True):
     unready: dict[str, Readiness] = msgspec.field(default_factory=dict[str, Readiness])
     usage: NodeUsage | None = None
     mailboxes: dict[str, int] | None = None
+    turns: tuple[str, ...] = ()
 
 
 @message(89)

@@ -40,6 +40,8 @@ _STATUSES: Final[Mapping[Kind, Status]] = {
     "step": "healthy",
 }
 """The health that each kind causes. Those that are missing here are jobs that no node can run."""
+STUCK_KINDS: Final = (*_STATUSES, "unknown")
+"""The kinds of problems whose jobs wait for an operator."""
 
 
 class Stuck(NamedTuple):
@@ -114,7 +116,7 @@ def held_up(queue: str, waits: Waits, stopped: Iterable[Stopped]) -> list[Stuck]
     return [*found, Stuck("step", queue, 0, about=waits.failed_flow)] if waits.failed_flow else found
 
 
-def most_telling(found: Sequence[Stuck], most: int) -> list[Stuck]:
+def most_telling(found: Sequence[Problem], most: int) -> list[Problem]:
     """Select up to `most` problems, in order. Those that an operator caused, and may have forgotten, come first."""
     kept = set(sorted(found, key=lambda one: one.kind not in {"paused", "stopped", "limit"})[:most])
     return [one for one in found if one in kept]

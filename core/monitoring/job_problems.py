@@ -95,8 +95,15 @@ def _failing(
         name,
         count=0 if runs is None else runs.raised,
         since_ms=since_ms,
-        deploy="" if since_ms is None else deploy_before(changes, since_ms, since_ms + MINUTE_MS - 1),
+        deploy="" if since_ms is None else deploy_before(changes, since_ms, _latest_ms(since_ms, held)),
+        is_held=held is not None,
     )
+
+
+def _latest_ms(minute_ms: int, held: HeldName | None) -> int:
+    """Return the time by which failures had begun in this minute. A later deploy may be the fix."""
+    end_ms = minute_ms + MINUTE_MS - 1
+    return held.since_ms if held is not None and minute_ms <= held.since_ms < end_ms else end_ms
 
 
 def deploy_before(changes: Iterable[Changed], began_ms: int, until_ms: int) -> str:

@@ -61,6 +61,7 @@ class Problem:
         threshold: The count from which it is reported.
         since_ms: When it began, if that is known.
         deploy: The version of the app that was deployed in the hours before it began, or empty.
+        is_held: The retries of its job name are held.
         detail: An error's message, which may hold secrets, and so is not in `text`.
     """
 
@@ -74,6 +75,7 @@ class Problem:
     threshold: int = 0
     since_ms: int | None = None
     deploy: str = ""
+    is_held: bool = False
     detail: str = field(default="", repr=False)
 
     @property

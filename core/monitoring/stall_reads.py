@@ -12,7 +12,7 @@ from callboard.core.leader.outliers import queues_of
 from callboard.core.leader.stored_outliers import read_outliers
 from callboard.core.limits.stored_admission import read_holders
 from callboard.core.monitoring.job_waits import is_unstarted
-from callboard.core.monitoring.stalls import DueJob, Facts, idle_pool, is_overdue
+from callboard.core.monitoring.stalls import DueJob, Facts, idle_pool, is_overdue, waits_for_turn
 from callboard.core.monitoring.waits import sample_runnable
 from callboard.core.records import JobState, ListHead
 from callboard.core.scheduling import debounce
@@ -77,6 +77,8 @@ def read_facts(
         return Facts(now_ms)
 
     fence, reports = store.fence(), ask_nodes()
+    in_turn = {job.id for job in unstarted if waits_for_turn(job, reports.values())}
+    due = [job for job in due if job.id not in in_turn]
     ejected = {(one.session, one.pool) for one in read_outliers(store, fence.epoch, (v.session for v in sessions))}
     waiting = Counter((job.node, job.queue) for job in unstarted)
     pools = (

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from callboard.core.messages import NodeStatus
-    from callboard.core.records import PoolView, SessionView
+    from callboard.core.records import JobRecord, PoolView, SessionView
 
 STALL_S: Final = 30.0
 """The time without a start after which a queue is stalled. A failover takes a third of it, by default."""
@@ -99,6 +99,12 @@ class Facts(NamedTuple):
 def is_overdue(since_ms: int, now_ms: int) -> bool:
     """Return whether a wait is long enough for a stall."""
     return now_ms - since_ms >= STALL_S * 1000
+
+
+def waits_for_turn(job: JobRecord, reports: Iterable[NodeReport]) -> bool:
+    """Return whether an unstarted job was lost in a crash, and its node has chosen to let such jobs take turns."""
+    statuses = (report.status for report in reports if report.status is not None)
+    return job.losses > 0 and any(status.node == job.node and job.queue in status.turns for status in statuses)
 
 
 def stalls(facts: Facts) -> dict[DueJob, Stall]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.pools.pool_context import PoolContext
@@ -95,7 +96,9 @@ class ProcessPool:
     def readiness(self) -> Readiness:
         """See Executor."""
         with self.lock:
-            return self.processes.starts.ready.readiness(self.processes.slots, self.host.clock.boot_s())
+            now_s = self.host.clock.boot_s()
+            found = self.processes.starts.ready.readiness(self.processes.slots, now_s)
+            return replace(found, turns=self.jobs.check_turns(now_s))
 
     def recall(self) -> None:
         """See Executor."""

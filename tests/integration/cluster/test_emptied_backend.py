@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
 
 import pytest
 import servers
 from clikit import Place
+
+from callboard.core.records import TermClaim
 
 pytestmark = pytest.mark.slow
 
@@ -57,6 +60,31 @@ def test_node_finishes_its_jobs_exits_and_leads_after_a_restart(tmp_path, server
     with start_node(place, server):
         place.push("send_email", "--arg", "to=x", "--in", "0.1")  # a delayed job needs a leader
         place.until("the delayed job has run", lambda status: completed(status) == 2, WAIT_S)
+
+
+def test_backend_that_is_restored_from_a_backup_elects_a_leader(tmp_path, server):
+    place, backup = Place(tmp_path), tmp_path / "backup"
+    data = server.folder / ("appendonlydir" if server.url.startswith("redis") else "data")
+    with start_node(place, server) as node:
+        node.wait_event("dispatcher.term_begun", WAIT_S)
+    server.stop()
+    subprocess.run(["cp", "-a", data, backup], check=True)  # with its owner, which may be the server's own user
+    server.start()
+    with start_node(place, server) as node:
+        node.wait_event("dispatcher.term_begun", WAIT_S)
+    store = place.client.store
+    fence = store.fence()
+    store.begin_term(TermClaim(fence.cluster_id, fence.backend, fence.term_number + 100_000, "a later leader"))
+    server.stop()
+    shutil.rmtree(data)
+    subprocess.run(["cp", "-a", backup, data], check=True)
+    server.start()
+
+    with start_node(place, server) as node:
+        node.wait_event("cluster.restored", WAIT_S)
+        place.push("send_email", "--arg", "to=x", "--in", "0.1")
+        place.until("the delayed job has run", lambda status: completed(status) == 1, WAIT_S)
+        assert store.fence().epoch > fence.epoch
 
 
 def test_restart_with_the_data_stops_no_node(tmp_path, server):

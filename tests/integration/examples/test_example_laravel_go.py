@@ -33,7 +33,10 @@ PRINTED = {
         "ExponentialBackoffJob: failed after 2 attempts",
     ],
     "errors": ["user@down.example: 3 attempt(s)", "nobody: 1 attempt(s)", "Queue error for job"],
-    "monitoring": ["total=1001, pending=1001", "alert: Queue reports has too many jobs (backlog): 1001"],
+    "monitoring": [
+        "total=1001, pending=1001",
+        "alert: Queue reports needs attention (backlog): the backlog is 1,001 jobs",
+    ],
     "practices": [
         "SendWelcomeEmailJob: completed in emails",
         "SendEmailJob: completed in emails",

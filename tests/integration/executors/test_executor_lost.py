@@ -115,6 +115,7 @@ def test_jobs_of_a_crash_take_turns_for_a_limited_time_and_the_youngest_first(ki
         eventually(lambda: not any(link.work.kept.suspect for link in rig.pool.processes.links), 20, "none is on trial")
         assert rig.run("nothing").kind is EndKind.COMPLETED
         assert second not in rig.recorder.reserved
+        assert rig.pool.readiness().turns == 1
         with rig.pool.lock:
             rig.pool.jobs.check_turns(rig.pool.host.clock.boot_s() + TURNS_MAX_S)
         admit(rig, second)

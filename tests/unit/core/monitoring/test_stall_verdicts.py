@@ -2,11 +2,23 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from callboard.core.execution.readiness import Readiness
 from callboard.core.messages import NodeStatus
-from callboard.core.monitoring.stalls import DueJob, Facts, IdlePool, NodeReport, Stall, by_queue, idle_pool, stalls
+from callboard.core.monitoring.stalls import (
+    DueJob,
+    Facts,
+    IdlePool,
+    NodeReport,
+    Stall,
+    by_queue,
+    idle_pool,
+    stalls,
+    waits_for_turn,
+)
 from callboard.core.records import NodeInfo, PoolReport, PoolView, QueueShare, SessionId, SessionView
 
 NOW_MS = 1_000_000
@@ -92,3 +104,14 @@ def test_draining_and_starting_nodes_have_no_idle_slot():
 def test_slots_whose_processes_fail_to_start_are_idle():
     pool = idle(says(mail=Readiness(2, 0, 90.0, "ImportError: secret")), capacity=0)
     assert pool.trouble.endswith("worker processes fail to start: ImportError")
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_chosen"), [({}, True), ({"losses": 0}, False), ({"node": "n2"}, False), ({"queue": "sms"}, False)]
+)
+def test_only_a_lost_job_in_a_pool_with_turns_waits_by_choice(changes, is_chosen):
+    job = SimpleNamespace(**{"losses": 1, "node": "n1", "queue": "mail"} | changes)
+    status = NodeStatus(
+        "n1", "boot", 1, leading=True, epoch=1, session=1, actors={}, pools=(), running=(), turns=("mail",)
+    )
+    assert waits_for_turn(job, [NodeReport(None), NodeReport(status)]) is is_chosen
