@@ -20,7 +20,7 @@ if __name__ == "__main__":
     health = queue.health()  # "warning" above 100 failed jobs, "critical" above 1,000
     print(f"Queue health: {health.status}, {health.stats.failed_jobs} failed")
 
-    # It alerts for the health's problems, and above 100 failed jobs, 1,000 pending ones, or 100 that are being processed.
+    # It alerts for the health's problems, and above 1,000 pending jobs or 100 that are being processed.
     checker = callboard.HealthChecker(
         {"reports": queue},
         on_alert=lambda name, alert: send_alert(f"Queue {name} needs attention ({alert.kind}): {alert.message}"),

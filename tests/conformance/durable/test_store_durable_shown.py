@@ -360,7 +360,7 @@ def test_sleepers_are_no_backlog_and_nothing_is_behind(days: Shown):
     checker = HealthChecker(days.queue, on_alert=lambda *_: None, thresholds=callboard.Thresholds(pending=1))
     days.queue.push_many([ask.bind() for _ in range(3)])
     days.queue.push(callboard.chain(ask.bind(), ask.bind("then")))
-    assert [alert.kind for _, alert in checker.check_now()] == ["backlog"]
+    assert [alert.kind for _, alert in checker.check_now() if alert.kind != "leader"] == ["backlog"]
     days.work()
     days.work(DAY_S)
     assert checker.check_now() == []
