@@ -11,7 +11,7 @@ from callboard.api.problems import Refusal, invalid
 from callboard.api.scopes import check_id
 from callboard.core.body import read_body
 from callboard.core.scheduling.debounce import find_job
-from callboard.core.scheduling.replace import live_holder
+from callboard.core.scheduling.replace import live_holders
 from callboard.core.storage.push_errors import after_push
 from callboard.pushes.duplicates import id_conflict
 from callboard.pushes.hooks import within_hooks
@@ -84,7 +84,7 @@ def _write(store: JobStore, token: ApiToken, new: NewJob, request_id: str | None
     if isinstance(new, Debounced):
         job_id = push_debounced(store, new, request_id=request_id, before_replace=check_holder)
         return job_id, job_id == new.id
-    if new.replaces and (holder_id := live_holder(store, str(new.unique))):
+    for holder_id in live_holders(store, new) if new.replaces else ():
         check_holder(holder_id)
     receipt = push_one(store, new, exact=has_id)
     created = bool(receipt.new) if has_id else receipt.ids[0] == new.id

@@ -107,7 +107,7 @@ class Once:
 
     def _digest(self, what: object) -> bytes:
         try:
-            return self._hash(self._pack(what)).digest()
+            return cast("bytes", self._hash(self._pack(what)).digest())
         except (ValueError, RecursionError):  # it is nested too deeply, which the write reports in its own words
             return b""
 

@@ -35,7 +35,7 @@ from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList
 from callboard.core.lifecycle import FINISHED, HELD, LIVE, Event
 from callboard.core.records import JobState, NewJob, Token, UniqueUntil
 from callboard.core.results import large_results
-from callboard.core.scheduling.replace import live_holder, push
+from callboard.core.scheduling.replace import live_holders, push
 from callboard.core.scheduling.replacements import successors_of, with_key
 from callboard.core.storage.batches import unpack_options
 from callboard.core.storage.ids import FLOW_NAME, is_member
@@ -430,7 +430,8 @@ def fork(restart: Restart, fork_id: str) -> bool:
     store, job = restart.stored.store, restart.stored.job
     new, holder = replace(job_like(job), id=fork_id, waits=True), None
     if job.unique is None and (key := with_key(store, job).unique):  # a repair must cancel no newer job
-        new, holder = replace(new, unique=key, replaces=True), live_holder(store, key)
+        new = replace(new, unique=key, replaces=True)
+        holder = next(iter(live_holders(store, new)), None)
     if (holder := holder or push(store, [new]).ids[0]) != fork_id:
         raise _refused("fork", job.id, f"job {holder} holds its unique key: try again when that is released")
     pushed = store.job(fork_id)

@@ -24,7 +24,6 @@ from callboard.core.records import JobState, PushReceipt
 from callboard.core.scheduling import replacements
 from callboard.core.scheduling.replacements import NO_PUSHER, Pusher, Replacement, Request, put_replacement
 from callboard.core.storage.ids import flow_of
-from callboard.core.storage.job_states import states_of
 from callboard.core.storage.push_errors import after_push, may_be_pushed
 from callboard.core.storage.unique_keys import former_keys, is_same_job
 from callboard.core.workflows.reused_ids import remove_earlier_jobs
@@ -179,9 +178,12 @@ def decide(
     return changes
 
 
-def live_holder(store: JobStore, key: str) -> str | None:
-    """Return the id of the job that a push with this key would cancel, if any."""
-    latest = _latest_of(store, [key])
-    return next(
-        (job_id for job_id, state in states_of(store, [one.list_name for one in latest]).items() if state in LIVE), None
-    )
+def live_holders(store: JobStore, job: NewJob) -> list[str]:
+    """Return the ids of the jobs that the push of this replacing one would cancel."""
+    own = {entry.list_name for entry in _latest_of(store, [job.unique or ""])}
+    former = {entry.list_name for entry in _latest_of(store, former_keys(job.unique, job.aliases))}
+    return [
+        old.id
+        for old in store.records(sorted((own | former) - {""}))
+        if old.state in LIVE and (old.id in own or is_same_job(job.name, old.name, job.aliases))
+    ]

@@ -13,6 +13,7 @@ from callboard.core.errors import Conflict
 from callboard.core.registry import Registry
 from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.scheduling.current_options import with_current_options
+from callboard.core.scheduling.replace import live_holders
 from callboard.core.scheduling.stored_cron import set_schedule_paused
 from callboard.queue import Queue
 from callboard.runtime.declarations import store_declarations
@@ -67,6 +68,7 @@ def test_an_id_under_an_alias_is_a_repeat_and_not_a_conflict(queue):
 def test_a_push_replaces_or_debounces_the_job_under_an_alias(queue):
     replacing, debounced = Unique("r", replace=True), Unique("d", debounce=60)
     old = queue.push(call(OLD), unique=replacing)
+    assert live_holders(queue.store, queue.prepare(call(NEW), {"unique": replacing})) == [old]  # a token must own it
     queue.push(call(NEW), unique=replacing)
     assert queue.job(old).state == "cancelled"
     assert queue.push(call(OLD), unique=debounced) == queue.push(call(NEW), unique=debounced)
