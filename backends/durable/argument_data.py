@@ -1,16 +1,18 @@
 """The data within a step's arguments: how it is read and set, and the JSON form of a value that a step puts there.
 
-Data is lists, dicts, sets, deques and tuples, and the declared fields of dataclasses and their like. Any other object,
-such as a client or a row of an ORM, is not looked into.
+Data is lists, dicts, sets, deques, tuples and bytearrays, and the declared fields of dataclasses and their like. Any
+other object, such as a client or a row of an ORM, is not looked into.
 """
 
 from __future__ import annotations
 
 import dataclasses
 from collections import Counter, OrderedDict, defaultdict, deque
+from datetime import datetime
 from functools import lru_cache
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, Literal
+from zoneinfo import ZoneInfo
 
 from callboard.backends.durable.error_objects import lookup, name_of
 from callboard.backends.durable.object_changes import NotRestorable, Snapshot, decoded, is_library
@@ -24,7 +26,7 @@ Shape = Literal["sequence", "mapping", "set", "record", ""]
 SCALARS: Final = frozenset({type(None), bool, int, float, str})
 MISSING: Final[Any] = object()
 """The value of a key that is not there."""
-_SEQUENCES: Final[dict[str, Any]] = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
+_SEQUENCES: Final[dict[str, Any]] = {kind.__name__: kind for kind in (list, tuple, set, frozenset, bytearray)}
 _MAPPINGS: Final[dict[str, Any]] = {"dict": dict, "Counter": Counter, "OrderedDict": OrderedDict}
 _FACTORIES: Final[dict[str, Any]] = {**_SEQUENCES, **_MAPPINGS, "int": int, "float": float, "str": str}
 _FIELD_LISTS: Final = ("__dataclass_fields__", "__pydantic_fields__", "__struct_fields__", "__attrs_attrs__")
@@ -41,9 +43,9 @@ def shape_of_class(kind: Any) -> Shape:
     """Do as `shape_of` for the instances of a class."""
     if kind is SimpleNamespace or any(hasattr(kind, name) for name in _FIELD_LISTS):
         return "" if hasattr(kind, "_sa_class_manager") else "record"
-    if kind not in (list, tuple, deque, set, dict, defaultdict, Counter, OrderedDict) and is_library(kind):
+    if kind not in (list, tuple, deque, bytearray, set, dict, defaultdict, Counter, OrderedDict) and is_library(kind):
         return ""
-    if issubclass(kind, list | tuple | deque):
+    if issubclass(kind, list | tuple | deque | bytearray):
         return "sequence"
     return "mapping" if issubclass(kind, dict) else "set" if issubclass(kind, set) else ""
 
@@ -155,7 +157,8 @@ class Encoder:
         if id(value) in self._numbers:
             return ["again", self._numbers[id(value)]]
         if not shape_of_class(kind) and kind is not frozenset and (leaf := _leaf(value)) is not None:
-            return ["leaf", leaf]
+            zone = getattr(value.tzinfo, "key", None) if kind is datetime else None  # its text has only the offset
+            return ["leaf", leaf] if zone is None else ["leaf", leaf, zone]
         if (path := self._path_of(value)) is not None:
             return ["at", path]
         data = self._container(value, kind)
@@ -212,8 +215,8 @@ class Decoder:
                 return MISSING
             case ["again", number]:
                 return self._made[number]
-            case ["leaf", leaf]:
-                return decoded(leaf)
+            case ["leaf", leaf, *zone]:
+                return _in_zone(decoded(leaf), zone[0]) if zone else decoded(leaf)
             case ["at", path]:
                 if (found := self._at(path)) is MISSING:
                     raise LookupError(path)
@@ -234,6 +237,13 @@ class Decoder:
         if tag in _MAPPINGS:
             return _MAPPINGS[tag]({self.decode(key): self.decode(part) for key, part in parts})
         return _record(rest[0], {name: self.decode(part) for name, part in parts.items()})
+
+
+def _in_zone(value: Any, zone: str) -> object:
+    try:
+        return value.astimezone(ZoneInfo(zone))
+    except (KeyError, ValueError, OSError) as error:
+        raise NotRestorable(f"this machine lacks the time zone {zone}") from error
 
 
 def _record(name: str, fields: dict[str, Any]) -> object:

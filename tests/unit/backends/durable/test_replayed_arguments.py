@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from types import SimpleNamespace
+from zoneinfo import ZoneInfo
 
 import msgspec
 import pydantic
@@ -108,6 +109,12 @@ CHANGES = {
     "new records": (Order, lambda order: order.lines.extend([Line(4), Model(cents=1), Struct(2)])),
     "model": (Model, lambda model: [setattr(model, "cents", 450), model.lines.append(1)]),
     "struct": (Struct, lambda struct: setattr(struct, "cents", 450)),
+    "buffer": (lambda: bytearray(b"ab"), lambda buffer: buffer.extend(b"c")),
+    "new buffer": (dict, lambda row: row.update(body=bytearray(b"ab"))),
+    "time zone": (
+        dict,
+        lambda row: row.update(at=datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Rome"))),
+    ),
     "namespace": (lambda: SimpleNamespace(a=1), lambda space: setattr(space, "b", 2)),
 }
 
