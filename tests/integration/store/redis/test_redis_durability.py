@@ -97,14 +97,14 @@ def test_each_kind_of_push_is_refused_until_the_server_is_mended(forgetful):
             admin.config_set("appendonly", "yes")
         for push in PUSHES.values():
             push(queue)
-        assert queue.health().status == "healthy"
+        assert queue.health().warnings == ()
 
 
 def test_the_loss_at_a_restart_can_be_accepted_but_not_eviction(forgetful, caplog):
     url = f"{forgetful.url}?durable=no"
     with caplog.at_level(logging.WARNING), callboard.connect(url) as queue, opened(url) as store:
         assert store.job(queue.push(note.bind())) is not None
-        assert queue.health().status == "healthy"
+        assert queue.health().warnings == ()
         assert store.characteristics.durable.startswith("no: appendonly is off")
     assert not caplog.text
     with pytest.raises(InvalidArgument, match="durable"):
