@@ -17,6 +17,7 @@ from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
 from callboard.core.workflows.rerun import after_retries, reported
 from callboard.core.workflows.stored_plans import read_flows
+from callboard.reads.steps import compensation_names
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -67,5 +68,7 @@ def steps_repeated_by_retry(store: JobStore, job_ids: Collection[str]) -> list[s
                     if row.flow in wanted or step.job_id(row.flow, position) in wanted:
                         step.jobs[position] = At.OPEN
             after_retries(plan, failed)
-            names |= dict.fromkeys(step.name for step in plan.steps if step.rerun and step.count(At.DONE))
+            repeated = [step.name for step in plan.steps if step.rerun and step.count(At.DONE)]
+            labels = compensation_names(store, row.flow) if repeated else {}
+            names |= dict.fromkeys(labels.get(name, name) for name in repeated)
     return list(names)

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.durable.children import parent_of
-from callboard.core.durable.sagas import undone_by
+from callboard.core.durable.sagas import saga_of, undone_by
 from callboard.core.error_record import read_error
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring.step_views import HistoryStep, StepError, history_steps, with_state
@@ -114,6 +114,16 @@ def _with_compensations(store: JobStore, job: JobRecord, steps: list[HistoryStep
             view = replace(step.view, child=job_id, started_ms=undo.started_ms or undo.taken_ms or undo.pushed_ms)
             begun[view.name] = _with_outcome(store, step._replace(view=view), undo)
     return [*(step for step in steps if step.entry.what != "undo" or step.view.name not in begun), *begun.values()]
+
+
+def compensation_names(store: JobStore, flow_id: str) -> dict[str, str]:
+    """Return the names that a saga gave its compensations, by step of their workflow. Other workflows have none."""
+    saga = saga_of(store, flow_id)
+    if not saga or (job := store.job(saga)) is None or (row := read_flow(store, flow_id)) is None:
+        return {}
+    names = [entry.name for entry in reversed(read_history(store, job).entries) if entry.what == "undo"]
+    steps = [step.name for step in plan_of(row).steps]
+    return dict(zip(steps, names, strict=True)) if len(steps) == len(names) else {}
 
 
 def _with_outcome(store: JobStore, step: HistoryStep, job: JobRecord) -> HistoryStep:

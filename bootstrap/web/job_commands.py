@@ -134,13 +134,16 @@ def task_of(context: PageContext, title: str, action: Bulk | FailedBulk, fields:
         context.kept.failures.forget(ids)
         plan = action.plan(wanted, until_ms)
         plan.report.skipped |= report.skipped
-        task.total = len(plan.report.done) + len(plan.report.skipped)
+        found = len(plan.report.done) + len(plan.report.skipped)
+        gone = Counter({_CHANGED: task.total - found})  # of a whole list, the plan knows only what is left
+        task.total = max(task.total, found)
         task.notes = "".join(f" {jobs:,} {warning}." for warning, jobs in plan.report.warnings.items())
 
         def advance(_report: BulkReport, jobs: int) -> None:
             task.given = min(task.given + jobs, task.total)
 
         task.show(action.apply(plan, advance))
+        task.refused += gone
 
     return Task(title, number_in(fields, "jobs") if whole else len(ids), work, {*ids, *map(flow_of, ids)})
 

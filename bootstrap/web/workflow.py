@@ -16,6 +16,7 @@ from callboard.core.workflows.progress import Stage, plan_of, stages
 from callboard.core.workflows.stored_plans import read_flow
 from callboard.reads.jobs import records_by_id, shown_result, view_of
 from callboard.reads.sleepers import sleepers_in, step_name_of
+from callboard.reads.steps import compensation_names
 from callboard.reads.workflows import is_flow
 from callboard.web import approvals, family, graph, waits
 from callboard.web.commands import Ask, buttons
@@ -62,6 +63,7 @@ class Details(NamedTuple):
         described: The most informative job of each listed step, unless it was pruned.
         asleep: Jobs that sleep or wait.
         undone: The `described` jobs whose compensations have begun.
+        labels: The app's names for the steps that are compensations.
     """
 
     root: JobRecord
@@ -72,6 +74,11 @@ class Details(NamedTuple):
     described: Mapping[str, JobRecord]
     asleep: Sequence[Sleeper]
     undone: Mapping[str, str]
+    labels: Mapping[str, str]
+
+    def label(self, step: str) -> str:
+        """Return a step's name for display."""
+        return self.labels.get(step, step)
 
 
 class StepListRow(NamedTuple):
@@ -140,6 +147,7 @@ def _read(store: JobStore, flow_id: str) -> Details | None:
         described,
         sleepers_in(store, flow_id, plan.steps),
         undone_by(store, failed) if failed else {},
+        compensation_names(store, flow_id),
     )
 
 
@@ -181,8 +189,8 @@ def _listed(names: Sequence[str]) -> str:
     return " and ".join([", ".join(shown[:-1]), shown[-1]] if len(shown) > 1 else shown)
 
 
-def _steps(names: Sequence[str]) -> str:
-    return _listed([step_label(name) for name in names])
+def _steps(found: Details, names: Sequence[str]) -> str:
+    return _listed([step_label(found.label(name)) for name in names])
 
 
 def _steps_in(found: Details, *which: Stage) -> list[str]:
@@ -196,11 +204,11 @@ def _sentence(context: PageContext, found: Details) -> str:
     failed, held, running = _steps_in(found, Stage.FAILED), list(found.held), _steps_in(found, Stage.OPEN)
     if failed:
         waits = f", and {_listed(held)} wait{'s' if len(held) == 1 else ''} for {'it' if len(failed) == 1 else 'them'}"
-        return f"{name}: {_steps(failed)} failed{waits if held else ''}."
+        return f"{name}: {_steps(found, failed)} failed{waits if held else ''}."
     if events := list(dict.fromkeys(event for _, event in _asked(context, found))):
         return f"{name} waits for the event{'' if len(events) == 1 else 's'} {_listed(events)}."
     if running:
-        return f"{name}: {_steps(running)} {'is' if len(running) == 1 else 'are'} in progress."
+        return f"{name}: {_steps(found, running)} {'is' if len(running) == 1 else 'are'} in progress."
     return f"{name}: the next step begins within a second."
 
 
@@ -233,7 +241,7 @@ def _actions(context: PageContext, found: Details) -> list[Ask]:
         return family.retry_buttons(context, found.root)
     failed = [step.name for step in found.plan.steps if _to_retry(found, step)]
     fields = {"flow": found.root.id, "step": failed[0] if len(failed) == 1 else "", "steps": str(len(failed))}
-    fields["shown"] = job_version(found.root)
+    fields |= {"shown": job_version(found.root), "label": found.label(fields["step"])}
     names = [*(["retry-step"] if failed else []), *(["cancel-flow"] if found.root.state is JobState.WAITING else [])]
     return buttons(context, names, fields)
 
@@ -267,13 +275,14 @@ def _row(context: PageContext, found: Details, step: StepPlan) -> StepListRow:
     several = sum(_to_retry(found, one) for one in found.plan.steps) > 1 and not _failed_with_parent(context, found)
     retries = several and _to_retry(found, step)
     fields = {"flow": found.root.id, "step": step.name, "steps": "1", "shown": job_version(found.root)}
+    fields["label"] = found.label(step.name)
     asleep = None if step.count(At.FAILED) else _sleeper(context, found, step)
     text = waits.brief(context, asleep) if asleep else "" if record is None else _summary(context, step, record)
     return StepListRow(
-        step.name,
+        found.label(step.name),
         _href(context, found, step),
         "delayed" if asleep else _state(found, step),
-        _listed(step.after),
+        _listed([found.label(name) for name in step.after]),
         f"{step.count(At.DONE):,} of {len(step.jobs):,}" if step.many else "",
         "" if step.many or record is None else _took(context, record),
         text,
@@ -315,10 +324,10 @@ def _summary(context: PageContext, step: StepPlan, record: JobRecord) -> str:
 
 
 def _drawn(context: PageContext, found: Details) -> dict[str, graph.Step]:
-    after = graph.direct({step.name: step.after for step in found.plan.steps})
+    after = graph.direct({found.label(step.name): tuple(map(found.label, step.after)) for step in found.plan.steps})
     return {
-        step.name: graph.Step(
-            after[step.name],
+        found.label(step.name): graph.Step(
+            after[found.label(step.name)],
             _state(found, step),
             _caption(context, found, step),
             _href(context, found, step),
@@ -341,7 +350,7 @@ def _caption(context: PageContext, found: Details, step: StepPlan) -> str:
         return f"held by {found.held[step.name]}"
     if stage in (Stage.WAITS, Stage.BEGINS):
         left = [one for one in step.after if found.stages[one] is not Stage.DONE]
-        return f"waits for {left[0] if len(left) == 1 else f'{len(left):,} steps'}" if left else "begins"
+        return f"waits for {found.label(left[0]) if len(left) == 1 else f'{len(left):,} steps'}" if left else "begins"
     if step.many:
         bad = step.count(At.FAILED, At.NEVER)
         return f"{bad:,} of {len(step.jobs):,} failed" if bad else f"{step.count(At.DONE):,} of {len(step.jobs):,} done"

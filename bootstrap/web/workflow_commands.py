@@ -31,9 +31,10 @@ def _root(context: PageContext, fields: Fields) -> JobRecord:
 def _retry_button(fields: Fields) -> Ask:
     """Build the button that retries one step or all failed steps."""
     step, steps = fields.get("step", ""), number_in(fields, "steps")
-    what = step_label(step) or f"{steps:,} steps"
+    label = fields.get("label", step)
+    what = step_label(label) or f"{steps:,} steps"
     question = f"Retry {what}? What waits for {'it' if steps == 1 else 'them'} goes on when that is done."
-    sent = {"flow": field(fields, "flow"), "step": step, "steps": str(steps)}
+    sent = {"flow": field(fields, "flow"), "step": step, "label": label, "steps": str(steps)}
     return Ask("retry-step", f"Retry {what} and go on", question, sent, tone="main")
 
 

@@ -8,7 +8,7 @@ from html import unescape
 import pasts
 import pytest
 from changekit import Earlier
-from webkit import Board, hidden_fields
+from webkit import Board, answer_to, hidden_fields
 
 import callboard
 from callboard import testing
@@ -134,3 +134,37 @@ def test_a_role_that_may_not_see_messages_cannot_confirm_a_guess(queue, clock, m
     (form,) = [one for one in re.findall(r"(?s)<form.*?</form>", try_one(board, queue, clock)) if "the other 2" in one]
     board.confirm(**hidden_fields(form))
     assert "Retry: 2 of 2 done." in board.page("failures")
+
+
+def test_retry_all_says_that_a_colleague_was_quicker(queue, clock):
+    ids = fail(queue, clock, *[invoice.bind("DE")] * 4)
+    board = Board(DEFAULT_STORE)
+    question = board.give("retry", q="state:failed", jobs="4").text
+    clock.advance(1)
+    for job_id in ids[:3]:
+        queue.failed.retry(job_id)
+    board.give(**answer_to(question))
+    assert "Retry: 1 of 4 done; 3 skipped: changed since it was shown." in board.page("jobs", q="state:failed")
+
+
+@callboard.job(name="web_failures.book", max_attempts=1)
+def book():
+    job = callboard.current_job()
+    job.compensate("refund seat", invoice.bind("FR"), max_attempts=1)
+    job.compensate("refund hotel", invoice.bind("DE"), max_attempts=1)
+    raise callboard.PermanentError("no visa")
+
+
+def test_compensations_have_the_names_that_their_saga_gave_them(queue, clock, monkeypatch):
+    monkeypatch.setitem(RATES, "FR", {"vat": 0.2})
+    (saga,) = fail(queue, clock, book.bind())
+    testing.drain(queue, delayed=True)
+    board = Board(DEFAULT_STORE)
+    page = board.page("workflow", id=f"undo.{saga}")
+    assert "compensations: refund hotel failed." in page
+    assert not re.search(r">[^<~]*\d-web_failures", page)
+    (form,) = [one for one in re.findall(r"(?s)<form.*?</form>", page) if "Retry refund hotel and go on" in one]
+    question = board.give(**hidden_fields(form)).text
+    assert ("Retry refund hotel?" in question, "run again afterwards: refund seat." in question) == (True, True)
+    board.give(**answer_to(question))
+    assert "Retry: 1 of 1 done." in board.page("workflow", id=f"undo.{saga}")
