@@ -263,9 +263,9 @@ def test_durable_job_that_sleeps_or_has_woken_is_refused(days: Days, options):
 def test_each_refusal_names_its_cause_and_changes_nothing(rig: Rig):
     session = rig.node()
     ends = {"completed": OutcomeKind.COMPLETED, "failed": OutcomeKind.FAILED, "unroutable": OutcomeKind.NOT_KNOWN}
-    for job_id, kind in ends.items():
+    for job_id, kind in {**ends, "held": OutcomeKind.NOT_KNOWN}.items():  # a node gives a reason only for a held job
         rig.push(job_id)
-        rig.succeed(session, rig.run_one(session), kind, error=BOOM)
+        rig.succeed(session, rig.run_one(session), kind, error=None if job_id == "unroutable" else BOOM)
     rig.push("cancelled", "running", "assigned")
     rig.store.cancel("cancelled")
     rig.run_one(session)
@@ -280,6 +280,7 @@ def test_each_refusal_names_its_cause_and_changes_nothing(rig: Rig):
         "failed": Reason.FAILED,
         "hook": Reason.FAILED,
         "unroutable": Reason.UNROUTABLE,
+        "held": Reason.HELD,
         "running": Reason.ON_A_NODE,
         "assigned": Reason.ON_A_NODE,
         "expiring": Reason.EXPIRES,
