@@ -21,6 +21,12 @@ COMMON: Final = {"store", "cluster", "as_json", "env_file"}
 """Options that nearly every command has: the page explains them once."""
 _CONDITIONS: Final = [(f"{flag} {metavar}", text) for flag, metavar, text in CONDITION_OPTIONS.values()]
 """The options that select jobs, likewise."""
+_EXPLAINED: Final = {
+    "-y, --yes": "Do not ask for confirmation.",
+    "--dry-run": "Only show what would happen.",
+    "--reveal": "Show passwords, tokens and other secrets.",
+}
+"""Options that a command only names if its help has the same text."""
 
 
 def commands_page() -> str:
@@ -94,7 +100,8 @@ def _contexts(parent: click.Context) -> Iterator[click.Context]:
 def _block(ctx: click.Context) -> str:
     """Return a command's help, without the parts common to all commands."""
     command, formatter = ctx.command, ctx.make_formatter()
-    command.format_usage(ctx, formatter)
+    if command.collect_usage_pieces(ctx) != ["[OPTIONS]"]:  # else the heading says as much
+        command.format_usage(ctx, formatter)
     command.format_help_text(ctx, formatter)
     options = [option for option in command.params if isinstance(option, click.Option) and option.name not in COMMON]
     title = "Options"
@@ -104,15 +111,14 @@ def _block(ctx: click.Context) -> str:
     records = [record for option in options if (record := option.get_help_record(ctx)) is not None]
     if set(_CONDITIONS) <= set(records):
         records = [*(one for one in records if one not in _CONDITIONS), ("CONDITIONS", "See the top of this page.")]
+    records = [(flags, "" if _EXPLAINED.get(flags) == text else text) for flags, text in records]
     if records:
         with formatter.section(title):
             formatter.write_dl(records)
-    if isinstance(command, click.Group):
-        command.format_commands(ctx, formatter)
     if more := (command.epilog or "").removeprefix(EXIT_CODES).strip():
         formatter.write_paragraph()
         formatter.write_text(f"Exit code {more}")
-    text = "\n".join(line.rstrip() for line in formatter.getvalue().splitlines())
+    text = "\n".join(line.rstrip() for line in formatter.getvalue().splitlines()).lstrip("\n")
     return f"```text\n{text}\n```\n"
 
 
@@ -128,6 +134,8 @@ Commands find the store and the cluster by the [settings](settings.md). Almost a
 | `--env-file FILE` | read [variables from a file](settings.md) |
 | `--json` | print JSON, for scripts |
 | `-h`, `--help` | show the help |
+
+Some also take `--yes` to skip the confirmation, `--dry-run` to only show what would happen, or `--reveal` to show secrets.
 
 Commands that list or change several jobs select them by the same conditions:
 

@@ -75,7 +75,7 @@ def test_each_promise_has_its_tests_in_the_internals():
     tested = rows(text)
     sections = headings(ROOT / "docs" / "guarantees.md") - {"guarantees", "idempotency", "at-most-once"}
     assert {heading for target, heading in LINK.findall(text) if target == "../guarantees.md" and heading} == sections
-    checks = (ROOT / "docs" / "reference/servers.md").read_text().partition("## What callboard checks")[2]
+    checks = (ROOT / "SECURITY.md").read_text().partition("## What callboard checks")[2]
     numbers = {row[0] for row in tested if re.fullmatch(r"S\d+", row[0])}
     assert len(numbers) == len(re.findall(r"^\*\*", checks, re.MULTILINE))
     assert [row for row in tested if not FILE.search(row[-1])] == []
