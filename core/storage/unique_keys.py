@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -27,6 +26,8 @@ def own_key(key: str, job_name: str) -> str:
 @lru_cache(maxsize=4_096)
 def suffix_of(owner: str) -> str:
     """Return the text that marks a key as this owner's."""
+    from hashlib import sha256  # noqa: PLC0415 - few jobs have a unique key, and each worker process would load it
+
     return f" ~job {sha256(owner.encode()).hexdigest()[:24]}"
 
 

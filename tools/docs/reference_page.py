@@ -135,7 +135,8 @@ Commands find the store and the cluster by the [settings](settings.md). Almost a
 | `--json` | print JSON, for scripts |
 | `-h`, `--help` | show the help |
 
-Some also take `--yes` to skip the confirmation, `--dry-run` to only show what would happen, or `--reveal` to show secrets.
+Some also take `--yes` to skip the confirmation, `--dry-run` to only show what would happen, or `--reveal` to show
+secrets.
 
 Commands that list or change several jobs select them by the same conditions:
 

@@ -147,7 +147,7 @@ def test_a_first_step_is_deleted_with_its_job(days):
             history.write()
     rig.store.finish(days.session, [Outcome(job.held, OutcomeKind.COMPLETED) for job in jobs])
     for job_id in ids:
-        assert (rig.record(job_id).attempts, list(load_history(rig.store, job_id))) == (1, ["first"])
+        assert (rig.record(job_id).attempts, list(load_history(rig.store, job_id))) == (1, [CHECKED, "first"])
     rig.clock.advance(1)
     rig.store.prune_finished()
     assert rig.store.read_entries([], lengths_of=STEP).lengths == {}

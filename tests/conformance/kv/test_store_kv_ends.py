@@ -39,10 +39,13 @@ NOT_WRITTEN_HERE = {
     "replacing",
     "follower",
     "refused",
+    "cron_request",
+    "held_key",
 }
 """Only Celery, a migration, some stores, and a setting of retention write these. A push deletes its own request.
 
-`test_store_refusals.py` has the ends of a refusal, and `test_store_followers.py` those of a follower.
+`test_store_refusals.py` has the ends of a refusal, `test_store_followers.py` those of a follower,
+`test_store_held_keys.py` those of a held key, and `test_actors_scheduler.py` those of a request for a cron entry.
 """
 
 
