@@ -44,7 +44,7 @@ def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables for the period in the URL. `types=all` expands the list."""
     period, most = period_of(context), SHOWN_MAX if context.query.get("types") == "all" else SHOWN
     variables = context.reads.get(("job types", period.scale.name, most), lambda: _variables(period, most))
-    held = read_held_names(context.client.store)
+    held = context.read(read_held_names)
     paused = {one.name for one in held if one.paused}
     names = [line.type.name for line in variables["lines"] if line.type.name not in {OTHERS, *paused}]
     return variables | {

@@ -96,7 +96,7 @@ def test_users_text_stays_text_on_each_page(board):
         tags = Tags(text)
         assert not {"b", "i"} & tags.found - {"b", "i"}, path
         assert "onclick" not in tags.attributes, path
-        assert len(re.findall("<script", text)) == 1, path
+        assert re.findall(r'<script(?: src="[^"]*/(\w+)\.js)?', text) == ["idiomorph", "board"], path
         seen += text.count("&lt;script&gt;")
     assert seen > 20, "the hostile texts were there"
 
