@@ -39,7 +39,7 @@ class RunReporter(Component):
         if self.parts.config.detects_outliers:
             outcomes = [*plain, *(outcome for _, outcome in judged)]
             log.add(as_attempts(outcomes, [end for end, _ in judged]), self._pool.held.get, now_s)
-        if self.parts.breaker_names:
+        if self.parts.breaker_names or self.parts.holds[0].breakers:
             self._count_streaks(plain, judged, now_ms)
         if log.is_urgent(now_s) or self._streaks.is_urgent(now_ms):
             self._send()
@@ -55,14 +55,16 @@ class RunReporter(Component):
         ]
         completed = {job.name for job in jobs if job is not None and job.step is Step.HANDLE}
         for end, outcome in judged:
-            if (job := job_of(end.token)) is None or job.name not in names:
+            if (job := job_of(end.token)) is None:
                 continue
-            if counts_as_failure(end, outcome, job):
+            if job.name in names and counts_as_failure(end, outcome, job):
                 streaks.failed(job, read_error(outcome.error).kind if self._names_errors else "", now_ms)
             elif counts_as_recovery(end, job):
                 completed.add(job.name)
-        for name in sorted(completed & names):
-            streaks.completed(name, now_ms, is_held=bool(holds.breakers) and holds.breaker_of(name) is not None)
+        for name in sorted(completed):
+            is_held = bool(holds.breakers) and holds.breaker_of(name) is not None
+            if is_held or name in names:  # the code may have turned off a breaker that is still open
+                streaks.completed(name, now_ms, is_held=is_held)
 
     @property
     def keeps_failing(self) -> bool:

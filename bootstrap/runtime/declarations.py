@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.definitions.ownership import APP_PREFIX, owner_of
 from callboard.core.errors import QueueFull
-from callboard.core.leader.stored_holds import store_aliases
+from callboard.core.leader.circuit_breaker import closed
+from callboard.core.leader.stored_holds import store_aliases, update_holds
 from callboard.core.limits.app_limits import store_limits
 from callboard.core.limits.wait_reason import short_period_warning
 from callboard.core.scheduling.cron_reads import declared_schedules, read_schedules
@@ -29,7 +30,14 @@ def store_declarations(store: JobStore, app: App, emit: Callable[..., None]) -> 
     _store_limits(store, app, emit)  # first, since a due tick's job may have a key
     store_options(store, app)
     store_aliases(store, app.renamed)
+    _close_breakers(store, app)
     _store_cron_entries(store, app, emit)
+
+
+def _close_breakers(store: JobStore, app: App) -> None:
+    """Release the held retries of the jobs that now have `circuit_breaker=False`."""
+    if names := {spec.name for spec in app.specs if not spec.circuit_breaker}:
+        update_holds(store, lambda holds, now_ms: closed(holds, holds.breakers.keys() & names, now_ms))
 
 
 def _store_limits(store: JobStore, app: App, emit: Callable[..., None]) -> None:

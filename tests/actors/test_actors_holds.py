@@ -207,6 +207,16 @@ def test_a_new_version_of_the_app_is_tried_at_once(bench, provider):
     bench.wait_completed(12)
 
 
+def test_a_job_that_has_lost_its_breaker_releases_the_held_ones_by_completing(bench, provider):
+    first = bench.node(names=NAMES)
+    provider.open_breaker(first)
+    wait_held(bench, ids_of("j", 12))
+    first.parts.breaker_names.clear()  # as on the new nodes of a deploy, during which an old one has opened it
+    provider.is_down = False
+    bench.push(1, "new", name="mail")
+    bench.wait_completed(13)
+
+
 def test_a_breaker_that_no_leader_renews_holds_nothing(bench, provider, monkeypatch):
     monkeypatch.setattr(circuit_breaker, "LEASE_MS", 3_000)
     node = bench.node(names=NAMES)

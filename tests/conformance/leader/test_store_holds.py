@@ -6,10 +6,14 @@ import pytest
 
 from callboard.actors.leader.held_jobs import release_some
 from callboard.core.commands.pause_name import pause_name, resume_name
+from callboard.core.definitions.job_spec import JobSpec
+from callboard.core.definitions.ownership import App
 from callboard.core.errors import Conflict
+from callboard.core.leader.circuit_breaker import Evidence, opened
 from callboard.core.leader.holds import was_held
 from callboard.core.leader.stored_holds import NAMES_MAX, holds_in, read_holds, read_unroutable, update_holds
 from callboard.core.records import Desired, JobState, NodeInfo
+from callboard.runtime.declarations import store_declarations
 
 
 def hold(rig, session, count):
@@ -49,6 +53,16 @@ def test_released_jobs_rank_as_before_their_pause(rig):
     assert [job.id for job in rig.store.in_order(JobState.READY, "q", 10).jobs] == ["urgent", "a", "b", "later"]
     job = rig.record("a")
     assert (job.due_ms, job.attempts, job.error) == (due_ms, 0, None)
+
+
+def test_a_deploy_that_turns_a_circuit_breaker_off_closes_it(rig):
+    breaker = opened(Evidence(None, 0, "OSError"), 0, rig.store.store_now_ms())
+    update_holds(rig.store, lambda holds, _: holds._replace(breakers={"poll": breaker, "mail": breaker}))
+    pause_name(rig.store, "poll", None)
+    specs = [JobSpec("poll", circuit_breaker=False), JobSpec("mail", circuit_breaker=True)]
+    store_declarations(rig.store, App("app:shop", specs), lambda *_, **__: None)
+    holds = read_holds(rig.store)
+    assert (list(holds.breakers), list(holds.paused)) == (["mail"], ["poll"])
 
 
 def test_an_unknown_job_is_no_held_one(rig):
