@@ -164,7 +164,7 @@ def _area(context: PageContext, node: str, slots: int) -> Markup:
 
 
 def _gone(context: PageContext, name: str, lost: Mapping[str, str]) -> NodeListRow:
-    return NodeListRow(name, "", lost.get(name, "has ended"), "", _area(context, name, 1), gone=True)
+    return NodeListRow(name, "", lost.get(name, "was stopped or lost"), "", _area(context, name, 1), gone=True)
 
 
 def _run(context: PageContext, job: RunningView, record: JobRecord) -> Run:

@@ -185,6 +185,8 @@ def page(context: PageContext) -> dict[str, Any]:
     line, rates = snapshot.history.queue(name), pace_of(snapshot, name)
     minutes = None if reason else empties(snapshot, queue)
     scale, unscale = slot_forms(name, queue.ordered, max((pool.slots for _, pool in pools), default=0))
+    live = {node.node for node in snapshot.status.nodes}
+    lost = {job.id: job.node for job in snapshot.status.running if job.node not in live}
     return {
         "title": name,
         "queue": name,
@@ -207,7 +209,8 @@ def page(context: PageContext) -> dict[str, Any]:
             for one in queues
             if one.ordered and one is not queue and any(one.queue in pool.queues for _, pool in pools)
         ],
-        "running": [context.line(one, _since(context, one)) for one in running],
+        "running": [context.line(one, _since(context, one)) for one in running if one.id not in lost],
+        "lost": [context.line(one, lost[one.id]) for one in running if one.id in lost],
         "nexts": [context.line(one, f"waits {snapshot.age(one.due_ms)}") for one in upcoming],
         "commands": recent_commands(context, name),
     }

@@ -66,6 +66,8 @@ def page(context: PageContext) -> dict[str, Any]:
         sentence = "These cron entries are paused or have ended."
     else:
         sentence = f"Next is {title_of(rows[0])}, at {context.times.day(first_ms, now_ms)}."
+        if not context.now.status.nodes:
+            sentence += " No node runs, so nothing will start."
     asked = {"q": query} if query else {}
     return {
         "sentence": sentence,

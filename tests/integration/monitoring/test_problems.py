@@ -10,6 +10,7 @@ from numberskit import MadeUp, read
 from webkit import Board, without_nodes
 
 import callboard
+from callboard.backends.processes import Processes
 from callboard.cli import status as status_command
 from callboard.control import stalls
 from callboard.core.leader.holds import Breaker
@@ -125,6 +126,17 @@ def test_held_retries_are_a_failing_job_type_and_a_paused_name_is_no_fault(node,
     failing, paused = agreed()
     assert brief([failing, paused]) == [("failing", "warning"), ("paused", "healthy")]
     assert failing.text == "send keeps failing: its runs failed with OSError, so retries are held until one completes"
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_pages_promise_no_work_of_a_node_that_was_killed(board, node, monkeypatch, is_killed):
+    board.client.queue.schedules.put("nightly", report.bind(), "0 3 * * *")
+    node.push("mail", 1)
+    node.start(node.take("mail", 1))
+    monkeypatch.setattr(Processes, "has_ended", lambda _self, _boot_id: is_killed)
+    runs_now, _, rest = read(board.page("queue", name="mail")).partition("Runs now")[2].partition("Up next")
+    assert ("charge" in runs_now, "Lost with their node" in rest) == (not is_killed, is_killed)
+    assert ("No node runs" in read(board.page("schedule"), "h1")) is is_killed
 
 
 def tick(node, late_ms):
