@@ -88,7 +88,8 @@ class Stuck(NamedTuple):
 
     def as_problem(self) -> Problem:
         """Return it as an item of the list of problems."""
-        kind: Kind = next((one for one in _STATUSES if one == self.kind), "unknown")
+        kinds: dict[str, Kind] = {one: one for one in _STATUSES}
+        kind = kinds.get(self.kind, "unknown")
         text = f"{self.what}: {self.text}"
         return Problem(kind, _STATUSES.get(kind, "warning"), text, (self.queue,), self.name, self.about, self.jobs)
 

@@ -346,6 +346,7 @@ class Model:
                 job.state = "failed"
                 is_killed = outcome in ("crash", "timeout") or run.stop
                 may_be_held = job.code.compensate_on or job.has_work_at_stake or (is_killed and job.has_bound_children)
+                may_be_held = may_be_held or LEFT in job.waits  # that child is bound too, and never ends
                 is_unnamed = may_be_held and run.error_class != (job.code.compensate_on or "PermanentError")  # E10
                 if ((outcome == "permanent" and run.refused) or is_unnamed) and not job.undone:
                     self.await_operator(job)

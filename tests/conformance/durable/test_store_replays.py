@@ -39,7 +39,9 @@ def checkout(count: int):
 
 
 @pytest.mark.parametrize("count", [3, pytest.param(RECORDS_MAX, marks=pytest.mark.slow)])
-def test_a_replay_has_the_first_runs_ids_and_data(days, count):
+def test_a_replay_has_the_first_runs_ids_and_data(rig, count):
+    SEEN.clear()
+    days = Days(rig.fresh(max_jobs=2 * RECORDS_MAX))  # a store in memory has room for no more than the mails
     job_id = days.queue.push(checkout.bind(count))
     assert (days.work(), days.work(60), days.result(job_id)) == (1, 1, 450)
     assert (len(SEEN[0]), SEEN[1] == SEEN[0], days.queue.job(job_id).warnings) == (count, True, ())

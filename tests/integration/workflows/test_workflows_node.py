@@ -80,7 +80,7 @@ def test_the_commands_name_steps_and_what_each_waits_for(place, jobs):
         place.ok("pause", "default")
         flow = Workflow("import").add("pages", [jobs.fetch.bind(page) for page in range(30)])
         flow_id = place.client.queue.push(flow.add("total", jobs.total.bind(numbers=result("pages"))))
-        assert re.search(r"^pages +open +0 of 30 +0$", place.ok("job", flow_id), re.MULTILINE)
+        assert re.search(r"^pages +open +0 of 30 +0 +0$", place.ok("job", flow_id), re.MULTILINE)
         assert [step["after"] for step in place.run("job", flow_id, "--json").json["steps"]] == [[], ["pages"]]
         assert "waiting: it waits for step pages (0 of 30 jobs are done)" in place.ok("why", f"{flow_id}~total")
         assert place.client.queue.job(f"{flow_id}~total").due_at is None
