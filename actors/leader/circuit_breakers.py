@@ -13,10 +13,12 @@ from callboard.core.execution.failure_streaks import streaks_in
 from callboard.core.execution.run_reports import RUNS
 from callboard.core.kv.values import InList
 from callboard.core.leader import circuit_breaker
+from callboard.core.leader.circuit_breaker import Evidence
 from callboard.core.leader.holds import may_have_held_jobs, was_held
 from callboard.core.leader.stored_holds import ASK_HOLDS, NAMES_MAX, holds_change, holds_of
 from callboard.core.limits.held_jobs import release
 from callboard.core.monitoring.versions import versions_of
+from callboard.core.records import JobState
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
@@ -24,7 +26,6 @@ if TYPE_CHECKING:
     from callboard.actors.framework.base import Parts
     from callboard.core.execution.failure_streaks import Streak
     from callboard.core.kv.values import Found, KvEntry
-    from callboard.core.leader.circuit_breaker import Evidence
     from callboard.core.leader.holds import Holds
     from callboard.core.records import Epoch, JobRecord, SessionView, UnroutableGroup
 
@@ -73,7 +74,14 @@ class CircuitBreakers:
             self._trials = {}
             return (min(opens_ms.values(), default=math.inf) - now_ms) / 1000
 
-        self._send_trials(epoch, before, found)
+        trials = self._read_trials(before)
+        self._send_trials(epoch, before, trials, found)
+        # A node of version 1 reports no completions, nor does one that is killed just after one.
+        seen |= {
+            before.current_name(job.name): Evidence(now_ms, None, "")
+            for job in trials
+            if job.state is JobState.COMPLETED
+        }
         groups = [group for group in store.unroutable_jobs().groups if may_have_held_jobs(group)]
         versions = self._versions(sessions)
         reasons = {
@@ -126,14 +134,16 @@ class CircuitBreakers:
                 )
         return best
 
-    def _send_trials(self, epoch: Epoch, holds: Holds, found: Found) -> None:
-        """Release the jobs that are to be tried, and again if a node that had not heard of that has returned them."""
-        store = self._parts.store
+    def _read_trials(self, holds: Holds) -> Sequence[JobRecord]:
+        """Return the job of each open breaker's last trial in this term."""
         self._trials = {name: job_id for name, job_id in self._trials.items() if name in holds.breakers}
-        jobs = store.records(list(self._trials.values())) if self._trials else ()
+        return self._parts.store.records(list(self._trials.values())) if self._trials else ()
+
+    def _send_trials(self, epoch: Epoch, holds: Holds, jobs: Sequence[JobRecord], found: Found) -> None:
+        """Release the jobs that are to be tried, and again if a node that had not heard of that has returned them."""
         waiting = [job for job in jobs if was_held(job) and not holds.stops(job)]
         if waiting and (ready := releasable(waiting, found.entries[0][0].position, found.now_ms)):
-            release(store, epoch, ready, found.now_ms)
+            release(self._parts.store, epoch, ready, found.now_ms)
 
     def _log(self, before: Holds, after: Holds, seen: Mapping[str, Evidence], reasons: Mapping[str, str]) -> None:
         emit = self._parts.emit

@@ -9,6 +9,7 @@ from kit import eventually
 
 from callboard.actors.admin.commands import execute
 from callboard.actors.leader import circuit_breakers, unroutable
+from callboard.core.execution.failure_streaks import StreakLog
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.leader import circuit_breaker
 from callboard.core.leader.holds import was_held
@@ -215,6 +216,17 @@ def test_a_job_that_has_lost_its_breaker_releases_the_held_ones_by_completing(be
     provider.is_down = False
     bench.push(1, "new", name="mail")
     bench.wait_completed(13)
+
+
+def test_a_trial_whose_completion_no_node_reports_releases_the_rest(bench, provider, monkeypatch):
+    monkeypatch.setattr(StreakLog, "completed", lambda *_, **__: None)  # as on a node of version 1
+    node = bench.node(names=NAMES)
+    provider.open_breaker(node)
+    wait_held(bench, ids_of("j", 12))
+    provider.is_down = False
+    (view,) = bench.store.sessions()
+    record_version(bench.store, Started(view.info.boot_id, "n1", "app", "rolled back"), [view.info.boot_id])
+    bench.wait_completed(12)
 
 
 def test_a_breaker_that_no_leader_renews_holds_nothing(bench, provider, monkeypatch):
