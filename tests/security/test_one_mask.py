@@ -1,6 +1,7 @@
 """Commands and the dashboard mask the same secrets, wherever a job has them. Programs and --reveal get the values."""
 
 import json
+import os
 import re
 from dataclasses import dataclass
 from datetime import datetime
@@ -15,6 +16,7 @@ from webkit import Board
 
 import callboard
 from callboard.cli.main import run
+from callboard.config.addresses import NODE_STORE
 from callboard.core.definitions.typed_values import from_plain, to_plain
 
 HIDDEN = re.compile(r"s3cr3t-\w+")
@@ -90,7 +92,8 @@ def ids(stored, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("CALLBOARD_STORE", stored["url"])
     monkeypatch.setenv("CALLBOARD_WEB_MASKS", "iban")
-    return stored
+    yield stored
+    os.environ.pop(NODE_STORE, None)  # a command that runs a job has set it for this process
 
 
 COMMANDS = [

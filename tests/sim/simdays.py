@@ -45,7 +45,8 @@ class _NoChecks:
     """Takes the reports of nodes, and ignores them."""
 
     def __init__(self, store):
-        self.store, self.lives, self.outage = store, {}, self
+        self.store, self.lives = store, {}
+        self.outage = self.provider = self
 
     def __getattr__(self, _name):
         return lambda *_: None

@@ -8,6 +8,7 @@ import html
 import re
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import pasts
 import pytest
 from numberskit import read
 from shownkit import shown_on
@@ -16,6 +17,7 @@ from webkit import answer_to, hidden_fields
 
 import callboard
 import callboard.messages
+from callboard.core.leader.stored_holds import read_held_names
 from callboard.core.limits.stored_admission import read_key_limits
 from callboard.core.monitoring.changes import read_changes
 from callboard.core.monitoring.versions import Started, record_version
@@ -171,6 +173,20 @@ def due(shop):
 
 def counts(shop):
     return shop.store.counts(["q"])[0]
+
+
+def has_run(shop):
+    minute = shop.store.store_now_ms() // 60_000 - 2
+    pasts.write(shop.store, [pasts.pools_minute(minute, [("q", "sync", 5, 0.1)])])
+
+
+def paused_name(shop):
+    has_run(shop)
+    shop.client.pause(name="sync")
+
+
+def paused_names(shop):
+    return [one.name for one in read_held_names(shop.store)]
 
 
 def slots(shop):
@@ -421,6 +437,28 @@ BUTTONS = {
         False,
         lambda shop: shop.client.resume("q"),
         False,
+    ),
+    "pause-name": Button(
+        "pause-name",
+        has_run,
+        "/job-types",
+        "Pause",
+        paused_names,
+        ["sync"],
+        lambda shop: shop.client.pause(name="sync"),
+        ["sync"],
+        "Pause the sync jobs in all queues?",
+    ),
+    "resume-name": Button(
+        "resume-name",
+        paused_name,
+        "/job-types",
+        "Resume",
+        paused_names,
+        [],
+        lambda shop: shop.client.resume(name="sync"),
+        [],
+        "Let all waiting sync jobs run?",
     ),
     "scale": Button(
         "scale",

@@ -162,7 +162,7 @@ def test_a_death_cuts_it_and_loses_no_result(rig, log, monkeypatch):
 
 def test_small_results_need_no_frame_unless_their_job_sent_one(rig, log, monkeypatch):
     framed, real = [], PoolJobs.ended
-    monkeypatch.setattr(PoolJobs, "ended", lambda *given: framed.append(given[2][-2]) or real(*given))
+    monkeypatch.setattr(PoolJobs, "ended", lambda *given: framed.append(given[2][7]) or real(*given))
     monkeypatch.setattr(PoolContext, "prefers_polls", lambda _, link: link.work.held > 0)
     fits = "x" * (CELL_MAX_BYTES - 4)
     assert len(encode_result(fits)) == CELL_MAX_BYTES
