@@ -227,8 +227,9 @@ def event_fields(message: Message) -> dict[str, Any] | None:
     """Return the event fields for a command, or None for status queries and pushes, which are not logged."""
     if isinstance(message, _SILENT):
         return None
+    names = {} if isinstance(message, PauseName) else _FIELD_NAMES  # its `name` is a job's, not a cron entry's
     fields = {
-        _FIELD_NAMES.get(name, name): value[:LOGGED_MAX] if name == "job_ids" and value else value
+        names.get(name, name): value[:LOGGED_MAX] if name == "job_ids" and value else value
         for name, value in structs.asdict(message).items()
         if name not in {"tokens", "by"}
     }

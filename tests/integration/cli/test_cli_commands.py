@@ -60,9 +60,10 @@ def test_a_waiting_queue_that_no_node_serves_is_a_warning(place, node):
     place.push("send_email", "--arg", "to=x")
     assert "no node serves" not in place.ok("status")
     place.push("send_email", "--arg", "to=x", "--queue", "reports", "--in", "600")
-    head, warning, *_ = place.ok("status").splitlines()
+    head, _, rest = place.ok("status").partition("\n")
     assert head.startswith("sqlite:///callboard.db  warning  leader n1")
-    assert warning == "warning: 1 job waits in reports: no node serves this queue: start one with --queue reports"
+    warning = "warning: 1 job waits in reports: no node serves this queue: start one with --queue reports"
+    assert " ".join(rest.split()).startswith(warning)  # it is wrapped
     shown = place.run("status", "--json").json
     assert (shown["health"], shown["unserved"]) == ("warning", {"reports": 1})
 

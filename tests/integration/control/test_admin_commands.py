@@ -43,7 +43,7 @@ COMMANDS = {
         "limit later --open 22-6 --zone europe/berlin",
         {"queue": "later", "open": "22:00-06:00", "zone": "Europe/Berlin"},
     ),
-    "SetRetention": ("retention later --failed 2d", {"queue": "later", "failed_s": 172_800.0}),
+    "SetRetention": ("retention later --failed 2d --yes", {"queue": "later", "failed_s": 172_800.0}),
     "RetryFailed": ("failed retry to-retry", {"job": "to-retry"}),
     "ForgetFailed": ("failed forget to-forget", {"jobs": ["to-forget"], "count": 1}),
     "RetryAllFailed": ("failed retry --all --queue emails", {"queue": "emails", "count": 1}),
