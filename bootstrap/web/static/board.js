@@ -118,7 +118,8 @@ if (here) flow.scrollLeft = here.getBoundingClientRect().left - flow.getBounding
 async function ask(button) {
   const body = new URLSearchParams(new FormData(button.form, button));
   for (const box of all("[data-can]:checked")) if (box.form === button.form && !can(box, button)) body.delete(box.name, box.value);
-  const answer = await fetch(button.form.getAttribute("action"), { method: "POST", body });
+  // fetch refuses a URL with a user and password. The document's base URL keeps those of a link; `location` does not.
+  const answer = await fetch(new URL(button.form.getAttribute("action"), location.href), { method: "POST", body });
   if (answer.redirected) return location.assign(answer.url); // there was nothing to ask
   const text = await answer.text(), page = new DOMParser().parseFromString(text, "text/html"), form = $("form.question", page);
   const words = $("h1", page)?.textContent ?? text;

@@ -227,13 +227,13 @@ def test_a_person_sees_the_first_error_on_a_phone_and_acts_on_ticked_jobs(queue,
             window.click(f"[name=id][value={job_id}]")
         assert " ".join(window.one("#selection").text.split()) == "3 selected Run now (2) Cancel (2) Forget (1)"
         window.click("#selection button", "Run now")
-        window.click(".question button", "Run 2 jobs now")
+        window.click("dialog button", "Run 2 jobs now")
         window.until(".task", "2 of 2 done.")
         assert sorted(job.id for job in queue.jobs(state="ready")) == ["g", "h"]
 
         window.click("[data-all]")
         window.click("#selection button", "Retry (2)")
-        window.click(".question button", "Retry 2")
+        window.click("dialog button", "Retry 2")
         window.until(".task", "Retry: 2 of 2 done.")
         assert failed_ids(queue) == "cde"
         assert window.complaints() == []
