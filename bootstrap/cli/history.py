@@ -28,6 +28,7 @@ def echo_history(run: RunView, job: JobRecord, *, traceback: bool) -> None:
     """Print a line for each history entry, and each step's record below its last one."""
     history, views = run.history, run.views
     last = {entry.name: entry for entry in history.entries if entry.what not in {"event", "sleep"}}
+    answered = {entry.name for entry in history.entries if entry.what == "event" and entry.state in {"came", "missed"}}
     if history.entries or history.left_out or history.warnings:
         echo()
     for entry in history.entries:
@@ -36,7 +37,9 @@ def echo_history(run: RunView, job: JobRecord, *, traceback: bool) -> None:
         value = json_text(masks().value(entry.value)) if entry.has_value else ""
         more = entry.child or truncated(value, _VALUE_MAX)
         more = first_line(masks().text(entry.error[1]), _VALUE_MAX) if entry.error else more
-        text = describe_entry(entry, job, instant(entry.until_ms)) + (f": {more}" if more else "")
+        is_answered = entry.what == "event" and entry.name in answered
+        text = describe_entry(entry, job, instant(entry.until_ms), is_answered=is_answered)
+        text += f": {more}" if more else ""
         echo_verbatim(printable(f"{when:<24}  {entry.what:<5}  {entry.name}  {text}"))
         question = summary_of(*entry.prompt, masks().patterns) if entry.prompt and entry.state == "awaited" else ""
         for label, line in (("question", question), ("sent by", entry.reply.by), ("reason", entry.reply.reason)):

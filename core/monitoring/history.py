@@ -121,15 +121,22 @@ def _entry(step: StepRecord) -> Entry:
     )
 
 
-def describe_entry(entry: Entry, job: JobRecord, until: str) -> str:
-    """Describe an entry in a few words. `until` is its `until_ms`, formatted for the reader."""
+def describe_entry(entry: Entry, job: JobRecord, until: str, *, is_answered: bool = False) -> str:
+    """Describe an entry in a few words.
+
+    Args:
+        entry: An entry of the job's history.
+        job: The job as it is now.
+        until: The entry's `until_ms`, formatted for the reader.
+        is_answered: True for the wait for an event whose outcome another entry has.
+    """
     if entry.what == "sleep":
         return f"until {until}"
     if entry.error is not None and entry.state in {"caught", "failed"}:
         return f"{'failed with' if entry.state == 'failed' else 'failed, and the job caught'} {entry.error[0]}"
     if entry.winner:
         return f"{entry.winner} came first"
-    if entry.state == "awaited" and job.state not in LIVE:
+    if entry.state == "awaited" and job.state not in LIVE and not is_answered:
         return "had not come when the job ended"
     return {
         "done": f"done at attempt {entry.attempts + 1:,}" if entry.attempts else "done",

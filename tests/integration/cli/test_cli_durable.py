@@ -84,6 +84,7 @@ def test_an_event_is_sent_once_and_shown(place):
         eventually(lambda: place.run("job", job_id, "--json").json["state"] == "completed", 20, "it goes on")
     last = place.run("job", job_id, "--json").json["history"][-1]
     assert (last["what"], last["name"], last["state"], last["value"]) == ("event", "payment", "came", {"amount": 5})
+    assert "had not come" not in place.ok("job", job_id)
     late = place.run("send", job_id, "more")
     assert (late.code, "has completed" in late.err) == (1, True)
 
