@@ -11,6 +11,7 @@ import pytest
 from laptop import ROOT, WAIT_S, eventually, free_port, laptop  # noqa: F401 - a fixture
 
 FILE = re.compile(r"<!-- file: (\S+) -->\n```\w+\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+DURATION = re.compile(r"for \d[^,]*")
 
 
 def page(laptop, name, without=()):
@@ -28,14 +29,22 @@ def fastapi_page(laptop):
 
 @pytest.mark.ci
 def test_the_first_example(laptop):
-    install, start, push, status = re.findall(r"^\$ (.*)$", page(laptop, "README.md"), re.MULTILINE)
+    text = page(laptop, "README.md")
+    install, start, push, why, send = re.findall(r"^\$ (.*)$", text, re.MULTILINE)
     assert install.startswith("pip install . ")  # who runs these tests has done that
+    killed = laptop.start(start)
+    killed.says("dispatcher.term_begun")
+    laptop.run(push)
+    killed.says("charging 17")
+    eventually(lambda: laptop.run(why).startswith("delayed"), "the job waits")
+    shown = text.partition(f"$ {why}\n")[2].splitlines()[0]
+    assert DURATION.sub("", laptop.run(why).strip()) == DURATION.sub("", shown)
+    killed.kill()
     node = laptop.start(start)
-    node.says("dispatcher.term_begun")
-    job = laptop.run(push).strip()
-    node.says("hello, Ada")
-    assert laptop.queue().result(job, timeout=WAIT_S) is None
-    assert "healthy" in laptop.run(status)
+    laptop.run(send)
+    node.says("shipping 17")
+    assert laptop.queue().result("order:17", timeout=WAIT_S) is None
+    assert "charging 17" not in node.text
     node.ctrl_c()
     assert node.wait() == 0
     assert node.events("node.stopped")

@@ -140,8 +140,9 @@ class Console:
 def test_the_first_example_word_for_word_in_consoles(windows, tmp_path):
     """In a new virtual environment, which has nothing but what `pip install .` brings."""
     readme = (ROOT / "README.md").read_text()
-    install, start, push, status = re.findall(r"^\$ (.*)$", readme, re.MULTILINE)
-    (tmp_path / "myjobs.py").write_text(re.search(r"^```python\n(.*?)^```$", readme, re.DOTALL | re.MULTILINE)[1])
+    install, start, push, why, send = re.findall(r"^\$ (.*)$", readme, re.MULTILINE)
+    example = re.search(r"^```python\n(.*?)^```$", readme, re.DOTALL | re.MULTILINE)[1]
+    (tmp_path / "orders.py").write_text(example + "@callboard.job\ndef greet(name): print(f'hello, {name}')\n")
     windows.must(r"C:\Python\python.exe", "-m", "venv", "--clear", r"C:\new")
     with ExitStack() as ending:
 
@@ -152,10 +153,13 @@ def test_the_first_example_word_for_word_in_consoles(windows, tmp_path):
         node = typed(start)
         node.shows("elector.elected")
         assert typed(push).wait() == 0
-        node.shows("hello, Ada")
+        node.shows("charging 17")
+        assert typed(why).wait() == 0
+        assert typed(send).wait() == 0
+        node.shows("shipping 17")
         assert typed("callboard push greet --arg name=Zoë").wait() == 0
         node.shows("hello, Zoë")
-        typed(status).shows("healthy")
+        typed("callboard status").shows("healthy")
         node.press(b"\x03")
         node.shows("node.stopped")
         assert node.wait() == 0

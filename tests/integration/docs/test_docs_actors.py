@@ -47,10 +47,10 @@ def test_the_guide_word_for_word(tmp_path):
 
 def test_the_readme_s_script_shows_the_workers_scale(tmp_path):
     files = read("../README.md").files
-    (tmp_path / "myjobs.py").write_text(files["myjobs.py"])
+    (tmp_path / "orders.py").write_text(files["orders.py"])
     in_place_of_ctrl_c = "        if event['event'] == 'worker.scaled': break\n"
     (tmp_path / "tour.py").write_text(files["tour.py"] + in_place_of_ctrl_c)
-    with Place(tmp_path).node(app="myjobs"), running("tour.py", folder=tmp_path) as tour:
+    with Place(tmp_path).node(app="orders"), running("tour.py", folder=tmp_path) as tour:
         assert "worker:default worker.scaled" in tour.wait()
 
 

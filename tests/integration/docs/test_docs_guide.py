@@ -47,9 +47,7 @@ TESTED_ELSEWHERE = {
     "integrations/agents.md",  # test_agents.py, with the next
     "integrations/agents.md:testing-agents",
 }
-PAGES = [
-    name for file in ("../README.md", *manual_pages(ROOT)) for name in examples(file) if name not in TESTED_ELSEWHERE
-]
+PAGES = [name for file in manual_pages(ROOT) for name in examples(file) if name not in TESTED_ELSEWHERE]
 RUN_S = 60
 
 
