@@ -73,7 +73,8 @@ def rows(text: str) -> list[list[str]]:
 def test_each_promise_has_its_tests_in_the_internals():
     text = (ROOT / "docs" / "internals" / "testing.md").read_text().partition("## The tests behind")[2]
     tested = rows(text)
-    sections = headings(ROOT / "docs" / "guarantees.md") - {"guarantees", "idempotency", "at-most-once"}
+    no_promises = {"guarantees", "idempotency", "at-most-once", "inherent-limits"}
+    sections = headings(ROOT / "docs" / "guarantees.md") - no_promises
     assert {heading for target, heading in LINK.findall(text) if target == "../guarantees.md" and heading} == sections
     checks = (ROOT / "SECURITY.md").read_text().partition("## What callboard checks")[2]
     numbers = {row[0] for row in tested if re.fullmatch(r"S\d+", row[0])}
