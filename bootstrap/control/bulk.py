@@ -6,12 +6,14 @@ import logging
 import time
 from collections import Counter
 from dataclasses import dataclass, field
+from itertools import repeat
 from typing import TYPE_CHECKING, Final, Literal
 
 from callboard.control.commands import this_user
 from callboard.core.checks import PAGE_MAX, name_of
 from callboard.core.cluster.command_check import BY_MAX, reschedule_command
 from callboard.core.commands import reschedule
+from callboard.core.commands.cancel import cancel_waiting
 from callboard.core.durable import restarts
 from callboard.core.durable.inbox import inbox_id_in, reader_id
 from callboard.core.durable.refusals import refused_among
@@ -228,11 +230,12 @@ class Bulk:
         report = report or BulkReport()
         # All are found first, so that no new fork is among them.
         job_ids = self._find(wanted, on_scan) if wanted.ids is None else wanted.ids
-        steps = (
-            self._reschedule(wanted, job_ids, report, dry_run=dry_run)
-            if self.action == "reschedule"
-            else self._act_on_each(wanted, job_ids, step, report, dry_run=dry_run)
-        )
+        if self.action == "reschedule":
+            steps = self._reschedule(wanted, job_ids, report, dry_run=dry_run)
+        elif self.action == "cancel" and not dry_run:
+            steps = self._cancel_in_pages(wanted, job_ids, report)
+        else:
+            steps = self._act_on_each(wanted, job_ids, step, report, dry_run=dry_run)
         for _ in steps:
             if on_progress is not None:
                 on_progress(report)
@@ -262,13 +265,39 @@ class Bulk:
             jobs = {job.id: job for job in self.store.records(part) if job.state is not JobState.FORGOTTEN}
             yield from ((job_id, jobs.get(job_id)) for job_id in part)
 
+    def _cancel_in_pages(self, wanted: JobFilter, job_ids: Sequence[str], report: BulkReport) -> Iterator[None]:
+        """Cancel each page's waiting jobs in one transaction, and its others one by one. Yield once for each job."""
+        for page in in_parts(list(dict.fromkeys(job_ids)), reschedule.PAGE):
+            cancelled = self._cancel_together(wanted, page)
+            report.done |= {job_id: job_id for job_id in page if job_id in cancelled}
+            yield from repeat(None, len(cancelled))
+            others = [job_id for job_id in page if job_id not in cancelled]
+            yield from self._act_on_each(wanted, others, None, report, dry_run=False)
+
+    def _cancel_together(self, wanted: JobFilter, job_ids: Sequence[str]) -> set[str]:
+        """Cancel the matching jobs that wait in the store, record that, and return their ids."""
+        try:
+            jobs = [job for job in self.store.records(job_ids) if not self._spares(job)]
+            cancelled = cancel_waiting(self.store, [job for job, _ in matching(self.store, wanted, jobs)])
+        except Unavailable:
+            raise
+        except QueueError:  # such as one job's unreadable step: one by one, the report gets each job's own error
+            return set()
+        if cancelled:
+            self._record_page("CancelJob", "", len(cancelled))
+        return set(cancelled)
+
+    def _record_page(self, command: str, queue: str, jobs: int) -> None:
+        by = printable(self.by or this_user())[:BY_MAX]
+        _LOG.info("%s %s, by %s", count(jobs, "job"), PAST[self.action], by)
+        _record(self.store, Changed(command, queue, by, number=jobs), self.action)
+
     def _reschedule(
         self, wanted: JobFilter, job_ids: Sequence[str], report: BulkReport, *, dry_run: bool
     ) -> Iterator[None]:
         """Give the jobs one new time, and yield after each transaction."""
         command = reschedule_command("any", self.when)  # it validates the time
         due_ms = command.eta_ms or self.store.store_now_ms() + round(command.delay_s * 1000)
-        by = printable(self.by or this_user())[:BY_MAX]
         for part in in_parts(job_ids, reschedule.PAGE):
             jobs = {job.id: job for job in self.store.records(part)}
             stale = jobs.keys() - {job.id for job, _ in matching(self.store, wanted, jobs.values())}
@@ -277,8 +306,7 @@ class Bulk:
             outcomes = reschedule.reschedule(self.store, ids, 0, due_ms, dry_run=dry_run, sleep=time.sleep)
             moved = [job_id for job_id in ids if _add_outcome(report, job_id, outcomes[job_id])]
             if moved and not dry_run:
-                _LOG.info("%s rescheduled, by %s", count(len(moved), "job"), by)
-                _record(self.store, Changed("RescheduleJob", wanted.queue or "", by, number=len(moved)), "reschedule")
+                self._record_page("RescheduleJob", wanted.queue or "", len(moved))
             yield
 
     def _cancels_waiting(self, wanted: JobFilter) -> bool:
@@ -315,8 +343,11 @@ class Bulk:
         _add(report, planned, fork_id if self.action == "fork" else job.id)
         return ""
 
+    def _spares(self, job: JobRecord) -> bool:
+        return self.spares_compensations and job.state in LIVE and is_compensation(job.id, job.name)
+
     def _cancel(self, job: JobRecord, report: BulkReport, *, dry_run: bool) -> str:
-        if self.spares_compensations and job.state in LIVE and is_compensation(job.id, job.name):
+        if self._spares(job):
             return "compensations (cancel them by id)"
         is_failed = job.state is JobState.FAILED
         is_open = job.state in LIVE or (

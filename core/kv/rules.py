@@ -53,7 +53,7 @@ MOVES: Final = frozenset(
 )
 """The lifecycle events that a change may apply. None of them needs a token."""
 _OF_ADMISSION: Final = frozenset({Event.ADMIT, Event.REQUEUE})
-_OF_RESCHEDULING: Final = frozenset({Event.RESCHEDULE, Event.REQUEUE})
+_OF_OPERATORS: Final = frozenset({Event.RESCHEDULE, Event.REQUEUE, Event.CANCEL})
 """The events for `Move.unchanged`. For some others, stores read too little of a job to check it."""
 OTHERS_MAX: Final = 2_000
 """Change-feed entries scanned for `Change.unless_feed_of`. Only a lagging leader has more, and then it waits."""
@@ -105,7 +105,7 @@ def check(changes: Sequence[Change]) -> None:
         for move in change.moves:
             if move.event not in MOVES:
                 raise InvalidArgument(f"a key-value write can't apply the event {move.event.value!r}", job=move.job_id)
-            if move.unchanged is not None and move.event not in _OF_RESCHEDULING:
+            if move.unchanged is not None and move.event not in _OF_OPERATORS:
                 raise InvalidArgument(f"the event {move.event.value!r} can't require an unchanged job", job=move.job_id)
             if move.event is Event.REQUEUE and not (
                 move.list_name.startswith(FOR_ADMISSION)

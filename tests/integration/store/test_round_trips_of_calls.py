@@ -1,0 +1,47 @@
+"""Round trips of a program's calls on many jobs, on each server. A proxy counts them."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from urllib.parse import urlsplit
+
+import pytest
+from servers import shared
+from servers.proxy import Proxy, through
+
+import callboard
+
+pytestmark = pytest.mark.ci
+
+JOBS = 200
+
+
+@callboard.job(name="round_trips.note")
+def note(number):
+    return number
+
+
+@pytest.fixture(params=["postgresql", "mariadb", "mysql", "redis"])
+def proxied(request):
+    """A queue, and a function that returns the round trips of a call on all its connections."""
+    kind = request.param
+    with (
+        shared.redis_database() if kind == "redis" else shared.database(kind, lambda _url: None) as url,
+        closing(Proxy(urlsplit(url).port)) as proxy,
+        closing(callboard.connect(through(url, proxy.port))) as queue,
+    ):
+
+        def trips(call):
+            before = sum(proxy.round_trips.values())
+            call()
+            return sum(proxy.round_trips.values()) - before
+
+        yield queue, trips
+
+
+def test_a_bulk_cancel_takes_a_few_for_each_page(proxied):
+    queue, trips = proxied
+    queue.cancel_all(ids=queue.push_many([note.bind(0)]))  # statements are prepared, and scripts loaded
+    ids = queue.push_many([note.bind(n) for n in range(JOBS)], delay=60)
+    assert trips(lambda: queue.cancel_all(ids=ids)) <= JOBS * 0.2
+    assert {queue.job(job_id).state for job_id in (ids[0], ids[-1])} == {"cancelled"}
