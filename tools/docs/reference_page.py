@@ -100,26 +100,50 @@ def _contexts(parent: click.Context) -> Iterator[click.Context]:
 def _block(ctx: click.Context) -> str:
     """Return a command's help, without the parts common to all commands."""
     command, formatter = ctx.command, ctx.make_formatter()
-    if command.collect_usage_pieces(ctx) != ["[OPTIONS]"]:  # else the heading says as much
+    if any(isinstance(param, click.Argument) for param in command.params):  # else the heading says as much
         command.format_usage(ctx, formatter)
     command.format_help_text(ctx, formatter)
-    options = [option for option in command.params if isinstance(option, click.Option) and option.name not in COMMON]
-    title = "Options"
-    if command.name == "node":  # most of them are on the page of settings
-        options = [option for option in options if option.name not in SETTINGS]
-        title = "Options, besides the flags of all settings but web_* and api_*"
-    records = [record for option in options if (record := option.get_help_record(ctx)) is not None]
-    if set(_CONDITIONS) <= set(records):
-        records = [*(one for one in records if one not in _CONDITIONS), ("CONDITIONS", "See the top of this page.")]
-    records = [(flags, "" if _EXPLAINED.get(flags) == text else text) for flags, text in records]
-    if records:
-        with formatter.section(title):
-            formatter.write_dl(records)
+    _write_options(ctx, formatter)
     if more := (command.epilog or "").removeprefix(EXIT_CODES).strip():
         formatter.write_paragraph()
         formatter.write_text(f"Exit code {more}")
     text = "\n".join(line.rstrip() for line in formatter.getvalue().splitlines()).lstrip("\n")
     return f"```text\n{text}\n```\n"
+
+
+def _write_options(ctx: click.Context, formatter: click.HelpFormatter) -> None:
+    """Write a command's options. Those that another page explains are only named."""
+    records = [
+        record
+        for option in ctx.command.params
+        if isinstance(option, click.Option) and option.name not in COMMON
+        if (record := option.get_help_record(ctx)) is not None
+    ]
+    if set(_CONDITIONS) <= set(records):
+        records = [*(one for one in records if one not in _CONDITIONS), ("CONDITIONS", "See the top of this page.")]
+    named: dict[str, list[str]] = {}
+    own: list[tuple[str, str]] = []
+    for flags, text in records:
+        if kind := _explained_elsewhere(text):
+            named.setdefault(kind, []).append(flags)
+        else:
+            own.append((flags, "" if _EXPLAINED.get(flags) == text else text))
+    if ctx.command.name == "node":
+        named["Settings"] = ["all but web_* and api_*"]
+    if own:
+        with formatter.section("Options"):
+            formatter.write_dl(own)
+    for kind, all_flags in named.items():
+        with formatter.section(kind):
+            formatter.write_dl([(flags, "") for flags in all_flags])
+
+
+def _explained_elsewhere(text: str) -> str | None:
+    """Return the title of the table that has this help text, if one has."""
+    for title, rows in (("Settings", SETTINGS.values()), ("Job options", OPTIONS.values())):
+        if any(text.lower().startswith(f"{row.meaning.lower()}.") for row in rows):
+            return title
+    return None
 
 
 _COMMANDS: Final = """# Commands
@@ -136,7 +160,8 @@ Commands find the store and the cluster by the [settings](settings.md). Almost a
 | `-h`, `--help` | show the help |
 
 Some also take `--yes` to skip the confirmation, `--dry-run` to only show what would happen, or `--reveal` to show
-secrets.
+secrets. The flags of [settings](settings.md) and of [job options](jobs.md#options) are explained on those pages, and by
+`--help`.
 
 Commands that list or change several jobs select them by the same conditions:
 
@@ -151,8 +176,7 @@ Commands that list or change several jobs select them by the same conditions:
 | 2 | usage error |
 | 3 | a server or file can't be reached |
 
-**A node's name** is what `callboard node --node-id n1` gives it, and what `callboard status` shows under NODE. Other
-commands take that name: `callboard drain n1`, `callboard scale emails 5 --node n1` (or `--node-id n1`).
+Commands take a node by its `--node-id`, which `callboard status` shows.
 
 If a command has done its work but can't print the result (a full disk, say), it still ends with 0 and prints the result
 to standard error. So a script that retries failures never pushes a job twice. A command that only shows something ends
@@ -189,15 +213,13 @@ stop_grace = 60
 CALLBOARD_QUEUES="emails:10 default:4" callboard node --app myapp.jobs
 ```
 
-**Queues.** `emails:10` is a pool of ten slots for one queue. `reports=1,default=3:4` is a pool of four slots for two
-queues, served by weight: one to three. Without a number, a pool has five slots. A node has up to 200 pools, and
-each has processes of its own.
+**Queues.** Each entry is a [pool](../jobs/queues.md), by default of five slots. A node has up to 200, and each has
+processes of its own.
 
 **Secrets.** An address with a password is refused as a flag, because every user of the machine can read the arguments
 of a process. Put the address into `CALLBOARD_STORE`, or into a file of mode 0600 that `store_file` names. A file that
 belongs to root may have mode 0440, and [a platform's](../production/hosted.md#secret-files) may be readable by all.
-The same holds for `cluster` and `cluster_file`,
-and for `cluster_key`, which has no flag at all. A `callboard.toml` that contains a secret is such a file itself.
+The same holds for `cluster` and `cluster_key`, and for a `callboard.toml` that contains a secret.
 
 **Env files.** `--env-file .env` reads variables by python-dotenv's rules, for your app too. The real environment wins,
 and then the last file. An empty file or a malformed line is an error. It needs the extra `dotenv`.
@@ -236,7 +258,7 @@ the wrong folder would fill a file that no node reads. So are a `Scheduler`'s en
 the store, even as `sqlite:///callboard.db`. `callboard push` needs no node, nor does a program with a `Worker` for it.
 
 **A node without a named store takes its app's**, if the import calls `configure`, sets `CALLBOARD_STORE` or sets up
-Django. It then imports the app twice. Commands that import the app take its store too, and the others can't see it.
+Django. It then imports the app twice. Commands take that store only if they import the app too.
 If the app only calls `connect(address)` and there is no `callboard.db`, the node exits and asks which is
 meant. A store that is named for the node wins, with a warning if the app has another.
 
@@ -245,14 +267,12 @@ meant. A store that is named for the node wins, with a warning if the app has an
 A node that a program starts (`callboard.Worker`, `callboard.DistributedQueue`) finds its cluster in `CALLBOARD_CLUSTER`
 or the settings file, and takes all other settings from the code.
 
-Nodes, their jobs and programs all read `CALLBOARD_PAYLOAD_KEY`, or the file of mode 0600 that
-`CALLBOARD_PAYLOAD_KEY_FILE` names. It [encrypts what jobs carry](../production/security.md#a-payload-key), and \
-has no flag and no key
-in a settings file. Nor has `CALLBOARD_RESULTS`, the folder or address of [large \
-results](jobs.md#large-results).
-`CALLBOARD_API_KEY` (or `CALLBOARD_API_KEY_FILE`) and `CALLBOARD_API_URL`, for the [HTTP \
-API](../integrations/http.md), are likewise
-read only from the environment, as is [`CALLBOARD_PASSWORD_FUNCTION`](../production/hosted.md#tokens-as-passwords).
+Nodes and programs read these only from the environment:
+
+- [`CALLBOARD_PAYLOAD_KEY`](../production/security.md#a-payload-key), or `CALLBOARD_PAYLOAD_KEY_FILE` (mode 0600)
+- [`CALLBOARD_API_KEY`](../integrations/http.md), or `CALLBOARD_API_KEY_FILE`, and `CALLBOARD_API_URL`
+- [`CALLBOARD_RESULTS`](jobs.md#large-results)
+- [`CALLBOARD_PASSWORD_FUNCTION`](../production/hosted.md#tokens-as-passwords)
 
 These variables describe the [drivers](#other-names) `memory`, `database` and `redis`. They never change the default
 store:
@@ -287,9 +307,8 @@ pushes try again |
 | the [options](jobs.md#options) `delay` and `eta`; `--in` and `--eta` of \
 `callboard push` | `later` |
 
-`Client.queue` is the queue of a client's store. `Client.push`, `push_named` and the message `PushJobs` also push.
-A `Client` itself [runs admin commands and queries \
-nodes](../production/operating.md#operate-from-a-program).
+A [`Client`](../production/operating.md#operate-from-a-program) has its store's `queue`, and also pushes by `push`,
+`push_named` and the message `PushJobs`.
 """
 
 _EVENTS: Final = """# Events
