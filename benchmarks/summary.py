@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 LEVEL = 1.1
 """Smaller ratios are within the noise."""
 _WORST_SHOWN = 2
+_OTHER_EXECUTORS = ("asyncio", "thread")
+"""All but the default."""
 
 
 class Figure(NamedTuple):
@@ -77,8 +79,14 @@ def _dbos(title: str, name: str, prefix: str = "load", **options: bool) -> Figur
     return Figure(title, f"{prefix}-postgresql", (f"{prefix}-dbos",), name, **options)
 
 
+def _executor(contender: str) -> str:
+    return BY_NAME[contender].variables.get("BENCH_POOL", "")
+
+
 def _day(title: str, table: steadyreport.Table, unit: str, **options: bool) -> Figure:
-    return Figure(title, table.ours[0], table.peers, f"{table.load.name} {unit}", less=True, **options)
+    """Return the figure of the default executor, if that has run the load."""
+    ours = min(table.ours, key=lambda name: _executor(name) in _OTHER_EXECUTORS)
+    return Figure(title, ours, table.peers, f"{table.load.name} {unit}", less=True, **options)
 
 
 FIGURES = (
@@ -177,7 +185,7 @@ def table(results: Results, figures: Iterable[Figure] = FIGURES) -> str:
     others = sorted((one for one in every if one not in day), key=lambda one: -one.advantage)
     return measure.table(
         ["", "callboard", "best other", "callboard is"],
-        [[one.figure.title, one.ours, one.theirs, _verdict(one)] for one in (*day, *others)],
+        [[_title(one.figure), one.ours, one.theirs, _verdict(one)] for one in (*day, *others)],
     )
 
 
@@ -187,7 +195,7 @@ def update_readme(text: str, results: Results) -> str:
     shown = compare(results, chosen + losses(results, (figure for figure in FIGURES if not figure.readme))[:1])
     rows = [
         [
-            one.figure.title,
+            _title(one.figure),
             f"**{one.ours}**" if one.wins else one.ours,
             f"**{one.theirs}**" if one.loses else one.theirs,
         ]
@@ -198,10 +206,25 @@ def update_readme(text: str, results: Results) -> str:
     start = text.index("## Figures\n")
     return (
         f"{text[:start]}## Figures\n\n{figures}\n\n"
-        f"Medians by `make bench` on {results.about['cores']} cores{single}.\n"
-        f"{_origins(results, shown)}\n"
+        f"Medians by `make bench` on {results.about['cores']} cores, with the default executor unless named{single}.\n"
+        f"{_origins(results, shown)}{_without_backlog()}\n"
         "[All wins and losses, and the method](benchmarks/RESULTS.md).\n" + text[text.index("\n## ", start) :]
     )
+
+
+def _title(figure: Figure) -> str:
+    """Return a row's title, which names any executor but the default."""
+    executor = _executor(figure.ours)
+    if executor in _OTHER_EXECUTORS and executor not in figure.title:
+        return f"{figure.title} (`{executor}` executor)"
+    return figure.title
+
+
+def _without_backlog() -> str:
+    """Return a sentence that names the peers on PostgreSQL which run only the steady load, if there are any."""
+    measured = {BY_NAME[name].package for name in QUEUES["postgresql"]}
+    others = [BY_NAME[name].title for name in steadyreport.POSTGRESQL.peers if BY_NAME[name].package not in measured]
+    return f" The backlogs leave out {' and '.join(others)}." if others else ""
 
 
 def _origins(results: Results, shown: list[Comparison]) -> str:

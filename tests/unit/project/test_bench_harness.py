@@ -156,6 +156,16 @@ def test_summary_compares_with_the_best_python_queue_and_computes_the_losses():
     assert "single pushes/s" not in readme
 
 
+def test_a_headline_is_of_the_default_executor_or_names_its_own():
+    results = Results(about={"cores": 2})
+    for name, value in (("asyncio", 1), ("process", 2), ("oban", 4), ("far-asyncio", 3), ("far-oban", 6)):
+        results.add(f"steady-{name}", {"light p50": value})
+    assert [row.split(" | ")[:2] for row in summary.table(results).splitlines()[2:]] == [
+        ["| 100 jobs/s on three nodes: median wait, ms", r"2\*"],
+        ["| 100 jobs/s, 2 ms away: median wait, ms (`asyncio` executor)", r"3\*"],
+    ]
+
+
 @pytest.fixture(autouse=True)
 def scripts_on_the_path(monkeypatch):
     """A whole run imports this file before it forks its workers, and xdist then resets their path."""
