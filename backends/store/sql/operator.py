@@ -20,10 +20,10 @@ from .columns import new_version, storable
 from .dialect import Fence
 from .job_locks import LIVING, by_id, by_ref
 from .job_row import HAS_ENTRIES
-from .producer import take_key
 from .range_cuts import Table
 from .reads import ready_spans
 from .tx import Part, Tx, again
+from .unique_keys import Claim, take_keys
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -320,8 +320,8 @@ def key_holder(tx: Tx, row: JobRow) -> str | None:
     """Retake a failed job's unique key if it is held until done. Return the id of another holder, if any."""
     if row.unique_key is None or row.options.unique_until is not UniqueUntil.DONE:
         return None
-    holder = take_key(tx, row.unique_key, row.id, None)
-    return None if holder in {None, row.id} else str(holder)
+    holder = take_keys(tx, [Claim(row.unique_key, row.id, None)]).get(row.unique_key)
+    return None if holder == row.id else holder
 
 
 def _change(tx: Tx, rows: Sequence[JobRow], event: Event) -> int:

@@ -100,14 +100,15 @@ def tokens_in_the_rows_order(patch: Patch) -> None:
 
 def keys_checked_before(patch: Patch) -> None:
     """Check whether the key is free, then write: nothing decides between two concurrent checks."""
-    take_key = producer.take_key
+    take_keys = producer.take_keys
 
-    def mutant(tx: Tx, key: str, job_id: str, until_ms: int | None) -> str:
-        found = tx.run("producer.key_holder", key).fetchone()
-        return take_key(tx, f"{key} of {job_id}", job_id, until_ms) if found is None else found[0]
+    def mutant(tx: Tx, claims: Any) -> dict[str, str]:
+        held = {one.key: found[0] for one in claims if (found := tx.run("producer.key_holder", one.key).fetchone())}
+        take_keys(tx, [one._replace(key=f"{one.key} of {one.job_id}") for one in claims if one.key not in held])
+        return held
 
     edited("producer.key_holder", "unique_key = ? LOCK IN SHARE MODE", "unique_key LIKE concat(?, '%')", patch)
-    patch.setattr(producer, "take_key", mutant)
+    patch.setattr(producer, "take_keys", mutant)
 
 
 def finish_without_a_lock(patch: Patch) -> None:

@@ -33,15 +33,23 @@ def rig(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Rig]:
 
 def pause(patch: pytest.MonkeyPatch, statement: str, meanwhile: Callable[[], None]) -> list[str]:
     """Let the next act that comes to a statement wait there until something else has happened; whether it did."""
-    run, paused = Tx.run, list[str]()
+    run, ahead, paused = Tx.run, Tx.ahead, list[str]()
 
-    def mutant(self: Tx, name: str, *values: object) -> Any:
-        if name == statement and not paused:
-            paused.append(name)
+    def before(*names: str) -> None:
+        if statement in names and not paused:
+            paused.append(statement)
             meanwhile()
+
+    def paused_run(self: Tx, name: str, *values: object) -> Any:
+        before(name)
         return run(self, name, *values)
 
-    patch.setattr(Tx, "run", mutant)
+    def paused_ahead(self: Tx, *calls: tuple[Any, ...]) -> None:
+        before(*(call[0] for call in calls))
+        ahead(self, *calls)
+
+    patch.setattr(Tx, "run", paused_run)
+    patch.setattr(Tx, "ahead", paused_ahead)
     return paused
 
 
@@ -56,6 +64,15 @@ def test_a_late_copy_of_a_push_holds_no_key(rig: Rig, monkeypatch: pytest.Monkey
     receipt = rig.store.push([job("a", unique="k")])
     assert (receipt.ids, receipt.new, paused) == (("a",), 0, ["producer.take_key"])
     assert rig.push("b", unique="k").new == 1, "the job that holds the key has ended"
+
+
+def test_a_late_copy_of_a_push_of_many_leaves_the_first_one_its_keys(rig: Rig, monkeypatch: pytest.MonkeyPatch):
+    rig.node()
+    other, jobs = rig.another(), [job(name, unique=f"key {name}") for name in "abc"]
+    paused = pause(monkeypatch, "producer.take_key", lambda: other.push(jobs[:2]))
+    receipt = rig.store.push(jobs)
+    assert (receipt.ids, receipt.new, paused) == (("a", "b", "c"), 1, ["producer.take_key"])
+    assert rig.store.push([job(f"{name}2", unique=f"key {name}") for name in "abc"]).ids == ("a", "b", "c")
 
 
 @pytest.mark.parametrize("again", [True, False])

@@ -165,6 +165,18 @@ def test_a_job_that_will_not_run_keeps_its_key_from_nobody(rig: Rig, form: Uniqu
 
 
 @pytest.mark.ci
+@pytest.mark.parametrize("end", [cancel, expire, ask_to_stop], ids=lambda end: end.__name__)
+def test_one_push_has_free_held_released_and_repeated_keys(rig: Rig, end: Callable[[Rig], None]):
+    push(rig, "a", DONE, expires_s=50.0)
+    end(rig)
+    rig.push("holder", unique="n599")
+    many = [job(f"n{number}", unique=f"n{number}") for number in range(600)]
+    receipt = rig.store.push([job("b", unique="k"), *many, job("c", unique="k"), job("d", unique="n599")])
+    assert (receipt.ids, receipt.new) == (("b", *(one.id for one in many[:-1]), "holder", "b", "holder"), 600)
+    assert rig.store.push([job("e", unique="k"), job("f", unique="n598")]).ids == ("b", "n598")
+
+
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [OutcomeKind.CANCELLED, OutcomeKind.COMPLETED, OutcomeKind.FAILED, OutcomeKind.LOST])
 def test_the_end_of_a_job_that_was_asked_to_stop_frees_nothing_of_the_next_one(rig: Rig, kind: OutcomeKind):
     push(rig, "a", DONE)

@@ -45,3 +45,14 @@ def test_a_bulk_cancel_takes_a_few_for_each_page(proxied):
     ids = queue.push_many([note.bind(n) for n in range(JOBS)], delay=60)
     assert trips(lambda: queue.cancel_all(ids=ids)) <= JOBS * 0.2
     assert {queue.job(job_id).state for job_id in (ids[0], ids[-1])} == {"cancelled"}
+
+
+def test_unique_keys_of_many_jobs_share_a_few(proxied):
+    queue, trips = proxied
+
+    def push(prefix):
+        return queue.push_many([note.using(unique=f"{prefix} {n}").bind(n) for n in range(JOBS)])
+
+    assert push("first") == push("first")
+    free, held = trips(lambda: push("second")), trips(lambda: push("second"))
+    assert max(free, held) <= JOBS * 0.05, (free, held)
