@@ -46,7 +46,8 @@ def _record_calls():
     SharedState.begin = begin
 
 
-_record_calls()
+if "FAULT_NODE" in os.environ:  # the tests' own process imports this too, and runs other tests' jobs
+    _record_calls()
 
 
 @contextlib.contextmanager
