@@ -8,7 +8,6 @@ import pytest
 from simmutants import check_apply, each, expect_caught
 
 from callboard.actors.leader.circuit_breakers import CircuitBreakers
-from callboard.core.commands import pause_name
 from callboard.core.leader.holds import Holds
 from callboard.core.records import JobState
 from callboard.testing import simulate
@@ -42,17 +41,17 @@ def no_job_is_tried(patch):
     patch(CircuitBreakers, "_choose_trial", lambda *_: None)
 
 
-def a_pause_awaits_no_node(patch):
-    patch(pause_name, "_await_nodes", lambda *_: [])
+def a_pause_covers_no_job(patch):
+    patch(Holds, "pause_of", lambda *_: None)
 
 
-MUTANTS = (nodes_hold_nothing, no_job_is_tried, a_pause_awaits_no_node)
+MUTANTS = (nodes_hold_nothing, no_job_is_tried, a_pause_covers_no_job)
 
 
 @pytest.mark.weekly
 @each(MUTANTS)
 def test_the_mutant_is_caught(mutant, monkeypatch, cache):
-    seeds = list(filter(has_locks, range(500))) if mutant is a_pause_awaits_no_node else CALM_SEEDS
+    seeds = list(filter(has_locks, range(500))) if mutant is a_pause_covers_no_job else CALM_SEEDS
     expect_caught(mutant, monkeypatch, cache, seeds)
 
 

@@ -74,6 +74,19 @@ def test_an_unknown_job_is_no_held_one(rig):
     assert release_some(rig.store, rig.epoch, found) == (found, False)
 
 
+@pytest.mark.parametrize(("beats", "warning"), [(2, "jobs may still start on slow"), (3, "")])
+def test_a_pause_is_confirmed_only_when_each_node_has_heard_of_it(rig, beats, warning):
+    quick, slow = rig.node("quick"), rig.node("slow")
+    slow_beats = iter(range(beats))
+
+    def sleep(_seconds):
+        rig.store.beat(quick, ())
+        if next(slow_beats, None) is not None:
+            rig.store.beat(slow, ())
+
+    assert pause_name(rig.store, "app.work", sleep).partition(":")[0] == warning
+
+
 @pytest.mark.store_agnostic
 def test_a_pause_is_refused_beside_a_node_of_version_1_and_beyond_its_limit(rig):
     session = rig.store.open_session(NodeInfo("old", "boot-old", version="1.5.0"), 5.0, ())
