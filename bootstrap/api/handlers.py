@@ -38,6 +38,7 @@ from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.lifecycle import LIVE
 from callboard.core.messages import CancelJob, RescheduleJob
 from callboard.core.monitoring.changes import API_POST, API_PUSH, API_SEND
+from callboard.core.monitoring.state_names import state_name
 from callboard.core.records import CancelResult, JobState
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME, flow_of
@@ -94,7 +95,7 @@ def _job(call: ApiCall) -> JobRecord:
 
 async def current_state(call: ApiCall) -> CurrentState:
     """Return the job's state. Raises Refusal unless the grant covers the job."""
-    return CurrentState((await call.service.run(partial(_job, call))).state.name.lower())
+    return CurrentState(state_name(await call.service.run(partial(_job, call))))
 
 
 async def push(call: ApiCall) -> Response:
@@ -300,7 +301,7 @@ def why(call: ApiCall) -> Response:
     job = _job(call)
     sees_all_jobs = isinstance(call.grant, ApiToken) and call.grant.tenant is None
     reason = reason_of(call.service.client, job, names_backlogs=sees_all_jobs)
-    return json_response(Why(job.state.name.lower(), *reason))
+    return json_response(Why(state_name(job), *reason))
 
 
 @_in_thread

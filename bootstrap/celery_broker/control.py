@@ -27,6 +27,7 @@ from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.lifecycle import HELD
 from callboard.core.messages import PurgeQueue, SetKeyLimit
 from callboard.core.records import JobState
+from callboard.core.storage.wait_lists import shown_state
 from callboard.reads.jobs import scan_newest
 
 if TYPE_CHECKING:
@@ -304,7 +305,7 @@ def _state_of(job: JobRecord) -> str:
         return "active"
     if job.state in HELD:
         return "reserved"
-    return "scheduled" if job.state is JobState.DELAYED else "ready"
+    return "scheduled" if shown_state(job) is JobState.DELAYED else "ready"
 
 
 def _hostname(view: SessionView, facts: dict[str, Any]) -> str:

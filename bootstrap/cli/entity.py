@@ -12,6 +12,7 @@ from callboard.cli.options import EXIT_CODES, client_of, common_options
 from callboard.cli.output import ago, echo, echo_json, echo_verbatim, hint
 from callboard.cli.tables import table
 from callboard.config.sources import Config
+from callboard.core.monitoring.state_names import state_name
 from callboard.core.text.printable import first_line, json_text, printable
 from callboard.reads.entities import WAITING_MAX, read_entity
 
@@ -52,7 +53,7 @@ def entity(key: str, *, as_json: bool, **flags: Any) -> None:
     )
     now_ms = store.store_now_ms()
     rows = [
-        (role, job.id, job.name, job.state.name.lower(), ago(now_ms, job.pushed_ms), ago(now_ms, job.finished_ms))
+        (role, job.id, job.name, state_name(job), ago(now_ms, job.pushed_ms), ago(now_ms, job.finished_ms))
         for role, jobs in (("has it", found.turn), ("waits", found.waiting), ("over", found.recent))
         for job in jobs
     ]

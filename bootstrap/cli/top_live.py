@@ -19,7 +19,7 @@ from callboard.core.messages import Done, Message, RetryAllFailed, Scale, SetPau
 from callboard.core.monitoring.attention import STUCK_KINDS, jobs_wait, most_telling
 from callboard.core.monitoring.forecast import RECENT_MINUTES
 from callboard.core.monitoring.minutes import MINUTE_MS
-from callboard.core.monitoring.state_names import BACKLOG, jobs_in_state
+from callboard.core.monitoring.state_names import BACKLOG
 from callboard.core.monitoring.waiting import Waits
 from callboard.core.text.printable import count, fitted, printable
 from callboard.reads.status import blocked_queues, long_step_since_ms, queues_behind
@@ -174,12 +174,10 @@ def _window(snapshot: Snapshot, chosen: str, room: int) -> Sequence[QueueView]:
 
 def _row(snapshot: Snapshot, queue: QueueView, held: Stuck | None, place: Place) -> tuple[str, str]:
     line = snapshot.history.queue(queue.queue)
-    # A job with keys or a tenant is in the state waiting, even before it is due.
-    later = "delayed" if queue.timed == jobs_in_state(queue, "delayed") else "not due yet"
     forecast = (
         outlook(snapshot, queue, held, lambda minutes: _at(snapshot, minutes))
         or "; ".join(queue.apart)
-        or (f"{queue.timed:,} {later}" if queue.timed else "")
+        or (f"{queue.timed:,} delayed" if queue.timed else "")
     )
     if queue.failed:
         forecast = f"{forecast}, {queue.failed:,} failed".removeprefix(", ")

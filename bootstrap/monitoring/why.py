@@ -30,6 +30,7 @@ from callboard.core.monitoring.held_keys import describe_release
 from callboard.core.monitoring.job_waits import is_unstarted, waiting_since_ms
 from callboard.core.monitoring.runnable import read_sample
 from callboard.core.monitoring.stalls import waits_for_turn
+from callboard.core.monitoring.state_names import state_name
 from callboard.core.monitoring.waits import key_waits, read_keys
 from callboard.core.monitoring.why import WaitContext, describe_stall, why
 from callboard.core.records import JobState, UnroutableJobs
@@ -175,7 +176,7 @@ def _with_ending(store: JobStore, row: JobRecord, reason: Reason) -> Reason:
     if row.state is JobState.COMPLETED and row.id.startswith(CHILD) and undone_by(store, [row.id]):
         more = "; then its parent had it undone"
     elif (latest := latest_job(store, row)) is not None:
-        more = f"; its task went on as job {latest.id}, which is {latest.state.name.lower()}"
+        more = f"; its task went on as job {latest.id}, which is {state_name(latest)}"
     elif row.state in (JobState.FAILED, JobState.CANCELLED):
         with suppress(CodecError):  # without the payload key, children without a number are not known
             if child := awaited_by_end(store, row.id):

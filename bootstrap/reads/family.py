@@ -16,6 +16,7 @@ from callboard.core.errors import CodecError
 from callboard.core.limits.held_keys import held_key_of
 from callboard.core.monitoring.family import ChildView, Remedy, repeats_failure
 from callboard.core.monitoring.refused_jobs import ASK_REFUSED
+from callboard.core.monitoring.state_names import state_name
 from callboard.core.records import JobState
 from callboard.core.scheduling.replacements import successors_of
 from callboard.core.storage.ids import CHILD, flow_of
@@ -100,7 +101,7 @@ def _with_job(child: ChildView, job: JobRecord | None) -> ChildView:
     shows_job = child.state == "waiting" or (child.state == "failed" and job.state is JobState.CANCELLED)
     return replace(
         child,
-        state=job.state.name.lower() if shows_job else child.state,
+        state=state_name(job) if shows_job else child.state,
         progress=None if job.progress is None else (job.progress.fraction, job.progress.message),
     )
 

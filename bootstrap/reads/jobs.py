@@ -20,6 +20,7 @@ from callboard.core.execution.result import decode_result, is_lost, reference_in
 from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.monitoring.job_filter import STATES as STATES  # noqa: PLC0414 - for the lists of jobs
 from callboard.core.monitoring.job_runs import JobRun, runs_of
+from callboard.core.monitoring.state_names import state_name
 from callboard.core.records import JobState
 from callboard.core.scheduling.replacements import with_causes
 from callboard.core.storage.job_states import in_parts
@@ -271,7 +272,7 @@ def view_of(record: JobRecord, parent: str | None = None, warnings: tuple[JobWar
         id=record.id,
         name=record.name,
         queue=record.queue,
-        state=record.state.name.lower(),
+        state=state_name(record),
         arguments=body.arguments,
         headers=body.options.get("headers", {}),
         tags=tuple(body.options.get("tags", ())),

@@ -20,6 +20,7 @@ from callboard.core.errors import (
     StoreUnavailable,
 )
 from callboard.core.lifecycle import LIVE
+from callboard.core.monitoring.state_names import state_name
 from callboard.core.records import JobState
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.shared_calls import POLLED_MAX_S
@@ -331,7 +332,7 @@ def too_late(store: JobStore, record: JobRecord, timeout: object, step: AwaitedS
     """Return the timeout error. This reads the store."""
     from callboard.core.scheduling.opening_hours import openings  # noqa: PLC0415 - producers need no time zones
 
-    state = record.state.name.lower()
+    state = state_name(record)
     with suppress(QueueError):  # the timeout is the error that matters
         hours = openings(store, [record.queue]).get(record.queue)
         if hours is not None and hours.closed and record.state is not JobState.RUNNING:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.errors import NotFound
 from callboard.core.lifecycle import FINISHED, HELD
 from callboard.core.monitoring.job_filter import JobFilter
+from callboard.core.monitoring.state_pages import page_in_state
 from callboard.core.records import JobState
 from callboard.core.storage.job_states import in_parts
 from callboard.reads import jobs as job_reads
@@ -152,7 +153,7 @@ class Selection:
         since_ms = self.wanted.since_ms if state in FINISHED else None
         mark = None
         while True:
-            page = self.store.in_order(state, queue, _PAGE, mark)
+            page = page_in_state(self.store, state, queue, _PAGE, mark)
             yield page.jobs
             mark = page.next
             if mark is None or (since_ms is not None and mark.position < since_ms):

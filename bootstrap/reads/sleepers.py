@@ -21,9 +21,6 @@ from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import EVENT
 from callboard.core.kv.store import entries_by_id
 from callboard.core.lifecycle import LIVE
-from callboard.core.monitoring.waiting import TIMED_MAX
-from callboard.core.monitoring.waits import count_timed
-from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.storage.ids import MEMBER, flow_of
 from callboard.core.storage.job_states import states_of
 from callboard.core.workflows.plan import At
@@ -137,8 +134,3 @@ def _is_for(event: KvEntry, receiver: Receiver) -> bool:
     except CodecError:
         return False
     return answer.result is not None and not receiver.other_owner(answer)
-
-
-def count_sleepers(store: JobStore, *, at_least: bool = False) -> int:
-    """Return how many jobs of all queues are asleep. With `at_least`, a lower bound will do, so fewer are read."""
-    return sum(counts.slept for span in count_timed(store, TIMED_MAX if at_least else WAITING_MAX) for counts in span)

@@ -15,14 +15,13 @@ from callboard.core.monitoring.health import stats_of, unserved
 from callboard.core.monitoring.overview import BEHIND_MS, Situation, Total, summary
 from callboard.core.monitoring.stall_reads import read_active_queues
 from callboard.core.monitoring.store_health import StoreWarning, read_health
-from callboard.core.monitoring.waiting import Stopped, Waits, earliest
-from callboard.core.monitoring.waits import read_unstarted
+from callboard.core.monitoring.waiting import TIMED_MAX, Stopped, Waits, earliest, is_cut
+from callboard.core.monitoring.waits import count_timed, read_unstarted
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import WaitingCount
 from callboard.core.scheduling.opening_hours import Opening, excused_of
 from callboard.reads.approvals import count_approvals
 from callboard.reads.backlogs import Backlog, read_backlogs
-from callboard.reads.sleepers import count_sleepers
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -40,6 +39,7 @@ if TYPE_CHECKING:
         JobRecord,
         QueueCounts,
         SessionView,
+        SpanCount,
         UnroutableGroup,
         UnroutableJobs,
     )
@@ -136,6 +136,7 @@ class QueueView:
         slots: The slots of the live nodes that serve it. A pool shares its slots among its queues.
         waiting: Jobs that wait for other jobs, such as workflow steps.
         in_line: Jobs that wait for a concurrency limit, a rate limit or their tenant's turn, even if not yet due.
+        in_line_later: Those of `in_line` that are scheduled, asleep or between attempts. Their state is delayed.
         empty_in_s: Estimated seconds to clear the jobs that wait for a slot or a limit, at the last minutes'
             throughput. None if unknown, or if none wait.
         ordered: Slot overrides set by `scale`, by node name, with "*" for all other nodes. They last until removed.
@@ -171,6 +172,7 @@ class QueueView:
     idle_slots: int = 0
     stalled: bool = False
     blocked: bool = False
+    in_line_later: int = 0
 
     @property
     def closed(self) -> bool:
@@ -465,12 +467,27 @@ def with_backlogs(
     return _with_blocked(replace(status, queues=tuple(map(with_backlog, status.queues))), store, running, now_ms)
 
 
+def _with_in_line_later(queues: Sequence[QueueView], counted: Sequence[SpanCount] | None) -> tuple[QueueView, ...]:
+    """Return the queues with `in_line_later`. Where too many jobs wait to be counted, it follows from the backlog."""
+    if counted is None or is_cut(one.in_line for one in queues):
+        return tuple(replace(one, in_line_later=one.in_line - one.waits.unadmitted) for one in queues)
+    later = {one.queue: one.jobs for one in counted}
+    return tuple(replace(one, in_line_later=min(one.in_line, later.get(one.queue, 0))) for one in queues)
+
+
 def with_summary(status: Status, store: JobStore) -> Status:
     """Return the result of `with_problems` with its summary, sleepers and approvals. Raises StoreUnavailable."""
     queues, now_ms = status.queues, store.store_now_ms()
     at_least = sum(one.timed for one in queues) >= WAITING_MAX
-    sleeping = count_sleepers(store, at_least=at_least) if any(one.delayed for one in queues) else 0
-    status = replace(status, approvals=count_approvals(store), sleeping=Total(sleeping, at_least))
+    is_any_delayed = any(one.delayed for one in queues)
+    # Where a lower bound will do, fewer jobs are read.
+    plain, keyed = count_timed(store, TIMED_MAX if at_least else WAITING_MAX) if is_any_delayed else ((), ())
+    status = replace(
+        status,
+        queues=_with_in_line_later(queues, None if at_least else keyed),
+        approvals=count_approvals(store),
+        sleeping=Total(sum(one.slept for one in (*plain, *keyed)), at_least),
+    )
     blocked = blocked_queues(status)
     others = [one for one in stuck_of(status) if one.kind != "step" and one.queue not in blocked]
     return replace(

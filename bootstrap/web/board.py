@@ -56,15 +56,12 @@ def _figures(context: PageContext) -> list[Figure]:
     longest = now.age(earliest(one.waits.since_ms for one in queues))
     backlog = f"{sum(one.waits.jobs for one in queues):,}{'+' * any(one.waits.at_least for one in queues)}"
     running = status.busy_slots
-    # A sleeper with keys or a tenant is listed as waiting, any other as delayed.
-    keyed = sum(one.in_line - one.waits.unadmitted for one in queues)
-    asleep = to.page("jobs", q=f"state:{'waiting' if 2 * keyed > status.sleeping.number else 'delayed'}")
     leader = f"leader: {status.leader}" if status.leader else "no leader"
     return [
         Figure("Failed", f"{failed:,}", f"{lately:,} in the last hour", to.page("failures"), "critical" * bool(failed)),
         Figure("Backlog", backlog, f"longest {longest}" if longest else "no job waits", to.page("queue")),
         Figure("Running", f"{running:,}", f"of {count(status.slots, 'slot')}", to.page("jobs", q="state:running")),
-        Figure("Asleep", str(status.sleeping), "in a sleep or wait", asleep),
+        Figure("Asleep", str(status.sleeping), "in a sleep or wait", to.page("jobs", q="state:delayed")),
         Figure(
             "Approvals", str(status.approvals), "open", to.page("approvals"), "warning" * bool(status.approvals.number)
         ),

@@ -8,6 +8,7 @@ from callboard.core.body import read_body
 from callboard.core.codec import is_deep
 from callboard.core.errors import CodecError, Unsealed
 from callboard.core.monitoring.job_waits import attempts_begun
+from callboard.core.monitoring.state_names import state_name
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.text.printable import json_text, truncated
 
@@ -68,4 +69,4 @@ def line_of(record: JobRecord, remark: str = "", limit: int = CALL_MAX) -> Line:
     except CodecError:
         arguments = "unreadable"
     name = "workflow" if record.name == FLOW_NAME else record.name
-    return Line(record.id, name, arguments, record.state.name.lower(), remark)
+    return Line(record.id, name, arguments, state_name(record), remark)

@@ -11,7 +11,7 @@ from callboard.core.durable.restarts import repairs_of
 from callboard.core.errors import InvalidArgument
 from callboard.core.monitoring.previews import has_mask
 from callboard.core.monitoring.search import Term, fits, terms_of, typed, words_of
-from callboard.core.monitoring.state_names import STATE_NAMES, jobs_in_state
+from callboard.core.monitoring.state_names import STATE_NAMES, jobs_in_state, state_name
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.key_lists import key_of_list
@@ -48,8 +48,8 @@ _TITLES: Final = {
     "cancelled": ("Node", "Cancelled"),
 }
 _MEANINGS: Final = {
-    "delayed": "They wait for a time, an event or a child. With a limit or a tenant, such jobs are under waiting.",
-    "waiting": "They wait for a limit, their turn or other steps. Most that await an event are under delayed.",
+    "delayed": "They wait for a time, an event or a child.",
+    "waiting": "They wait for a limit, their turn or other steps.",
 }
 CHECKED_MAX: Final = 1_000
 """The jobs of the plain failed list that are checked before a retry is offered."""
@@ -177,7 +177,7 @@ def _retry_hint(checked: Found, number: int) -> str:
 
 def _state_hint(context: PageContext, found: Found) -> str:
     """Return a sentence on the bulk buttons, which a search of all states lacks."""
-    state = next((name for job in found.shown if (name := job.state.name.lower()) in _COMMANDS), "")
+    state = next((name for job in found.shown if (name := state_name(job)) in _COMMANDS), "")
     is_needed = state and len(found.targets) > 1 and context.may(Role.OPERATE)
     return f" For buttons that act on all matches, add a state, such as state:{state}." if is_needed else ""
 

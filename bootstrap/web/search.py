@@ -20,6 +20,8 @@ from callboard.core.kv.values import LIST_NAME_MAX, NUMBER_MAX
 from callboard.core.monitoring.causes import cause_of
 from callboard.core.monitoring.job_filter import JobFilter, error_texts, filter_of, tags_of
 from callboard.core.monitoring.search import KEYS, SEARCH_MAX, Term, fits, pairs_of, terms_of
+from callboard.core.monitoring.state_names import state_name
+from callboard.core.monitoring.state_pages import page_in_state
 from callboard.core.records import JobState, PageMark
 from callboard.core.scheduling import debounce
 from callboard.core.storage.history import changed_ms
@@ -122,7 +124,7 @@ class Query:
 
     def covers(self, job: JobRecord) -> bool:
         """Return True if the job has the query's state and queue."""
-        return self.state in {"", job.state.name.lower()} and self.queue in (None, job.queue)
+        return self.state in {"", state_name(job)} and self.queue in (None, job.queue)
 
     def matches(self, context: PageContext, job: JobRecord) -> bool:
         """Return True if the job matches, `conditions` aside. Hidden data never does, or a user could guess it."""
@@ -498,7 +500,7 @@ def _in_order(
     mark: PageMark | None,
 ) -> Iterator[tuple[Sequence[JobRecord], str]]:
     while True:
-        page = store.in_order(state, queue, size, mark)
+        page = page_in_state(store, state, queue, size, mark)
         mark = page.next
         yield page.jobs, "" if mark is None else mark_text(mark)
         if mark is None:

@@ -9,6 +9,7 @@ from callboard.core.durable.sagas import undone_by
 from callboard.core.durable.sleepers import is_asleep
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
+from callboard.core.monitoring.state_names import state_name
 from callboard.core.records import JobState
 from callboard.core.text.printable import count, first_line, span
 from callboard.core.workflows.plan import At
@@ -317,7 +318,7 @@ def _summary(context: PageContext, step: StepPlan, record: JobRecord) -> str:
         return "completed" if result is None else f"returned {value_text(result, TEXT_MAX)}"
     if is_asleep(record):
         return "sleeps, or awaits an event or a job"
-    return record.state.name.lower() if step.count(At.OPEN, At.STOPS, At.AGAIN, At.NEVER) else ""
+    return state_name(record) if step.count(At.OPEN, At.STOPS, At.AGAIN, At.NEVER) else ""
 
 
 # The graph
@@ -361,7 +362,7 @@ def _caption(context: PageContext, found: Details, step: StepPlan) -> str:
         return read_error(record.error).kind
     part = _fraction(found, step)
     text = f"{f'{part:.0%}, ' if part else ''}{_took(context, record)}"
-    return text or ("done" if record.state is JobState.COMPLETED else record.state.name.lower())
+    return text or ("done" if record.state is JobState.COMPLETED else state_name(record))
 
 
 def _fraction(found: Details, step: StepPlan) -> float:

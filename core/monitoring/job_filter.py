@@ -18,6 +18,7 @@ from callboard.core.errors import CodecError, InvalidArgument, Unsealed
 from callboard.core.monitoring.search import SEARCH_MAX, Term, fits
 from callboard.core.records import JobState
 from callboard.core.storage.key_lists import is_of_tenant
+from callboard.core.storage.wait_lists import shown_state
 from callboard.core.storage.wrappers import is_wrapper
 from callboard.core.text.typed import age_s, duration_s
 
@@ -95,7 +96,7 @@ class JobFilter(NamedTuple):
             return False
         name, _, version = job.name.partition("@")
         return (
-            self.state in (None, job.state)
+            self.state in (None, shown_state(job))
             and self.queue in (None, job.queue)
             and self.version in (None, version)
             and (self.name in (None, job.name) or (self.version is not None and self.name == name))

@@ -84,6 +84,7 @@ class OperatorStore(QueueStore, Protocol):
         """Return up to `limit` (1 to 1,000) jobs in one state, newest first. `before_id` continues from a page.
 
         Only the last page is short. With None for any state, a job is found even while it changes its state.
+        A job is listed under its `core.storage.wait_lists.shown_state`.
         """
         ...
 

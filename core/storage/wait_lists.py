@@ -30,7 +30,10 @@ FOR_JOBS: Final = "/wait job "
 FLOW: Final = "/wait job flow "
 STEP: Final = "/wait job step "
 ADMIT_LATER: Final = "/wait gate later"
-"""The list of jobs that will request admission later. The position is the time from which they may."""
+"""The list of jobs that will request admission later. The position is the time from which they may.
+
+Stores keep them as waiting, and users see them as delayed.
+"""
 
 
 def span_of(prefix: str) -> tuple[str, str]:
@@ -45,6 +48,11 @@ SPANS: Final = {JobState.DELAYED: (LATER, WAITING), JobState.WAITING: span_of(WA
 def is_unfinished_fork(job: JobRecord) -> bool:
     """Return True for a fork that waits for its history. No other job outside a workflow is in such a list."""
     return job.list_name.startswith(STEP) and not is_member(job.id)
+
+
+def shown_state(job: JobRecord) -> JobState:
+    """Return a job's state as users see it. One that waits for a time is delayed, also with keys or a tenant."""
+    return JobState.DELAYED if job.list_name == ADMIT_LATER else job.state
 
 
 def state_in(wait_list: str) -> JobState:

@@ -96,10 +96,20 @@ def lasting(line, answer, loose):
     }
 
 
+def with_delayed_keys(output):
+    """Return a release's output with the state that a job with keys now has while it waits for a time."""
+    for line, answer in output.items():
+        if line == "job key-later":
+            answer["state"] = "delayed"
+        elif line.startswith("jobs --state waiting"):
+            answer[:] = [job for job in answer if job["id"] != "key-later"]
+    return output
+
+
 @pytest.mark.commit("sqlite")
 @pytest.mark.usefixtures("url")
 def test_commands_print_the_same_as_in_the_release(kind, release):
-    output = dict(json.loads(output_file(kind, release).read_text()))
+    output = with_delayed_keys(dict(json.loads(output_file(kind, release).read_text())))
     loose = {
         job["id"]: job["queue"]
         for line, job in output.items()
@@ -273,7 +283,7 @@ def test_limits_are_kept_and_tenants_take_turns(client):
         assert states(queue, HOLDERS) == HOLDERS
         Path("hold").unlink()
         queue.results(list(HOLDERS), WAIT_S)
-        assert states(queue, ("rated-2", "key-later")) == {"rated-2": "waiting", "key-later": "waiting"}
+        assert states(queue, ("rated-2", "key-later")) == {"rated-2": "waiting", "key-later": "delayed"}
         client.limit_key("api", running=5)
         assert queue.result("rated-2", WAIT_S) == "rated 2"
     done = reports()

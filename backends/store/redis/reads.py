@@ -34,7 +34,7 @@ from callboard.core.records import (
 )
 from callboard.core.storage import wrappers
 from callboard.core.storage.wait_list_reads import LENGTHS_MAX
-from callboard.core.storage.wait_lists import span_of
+from callboard.core.storage.wait_lists import shown_state, span_of
 
 from .part import Part
 from .rows import job_record
@@ -138,7 +138,7 @@ class ReadPart(Part):
         while True:  # jobs that move on between the two reads must not make this look like the last page
             newest = self._newest(_ANY_STATE if state is None else ((state,),), queue, limit, cursor)
             (records,) = self._call("page", *newest)
-            page += [job for job in readable(records, self._client.address.shown) if state in (None, job.state)]
+            page += [job for job in readable(records, self._client.address.shown) if state in (None, shown_state(job))]
             if len(page) >= limit or len(newest) < limit or not (cursor := ref_in(newest[-1])):
                 return tuple(page[:limit])
 

@@ -28,7 +28,6 @@ from callboard.core.monitoring.history import timeline
 from callboard.core.records import JobState
 from callboard.monitoring.healthcheck import HealthChecker
 from callboard.reads import progress
-from callboard.reads.sleepers import count_sleepers
 from callboard.runtime.metrics import of_cluster
 from callboard.web.access import Role
 from callboard.web.job_rows import job_rows
@@ -434,6 +433,10 @@ def bad_pages():
     BAD_PAGES.update({1, 2})
 
 
+def sleepers(days: Shown) -> int:
+    return days.board.client.status().sleeping.number
+
+
 def causes(days: Shown) -> list[str]:
     return re.findall(r'name="cause" value="(\w+)"', days.page("failures"))
 
@@ -448,7 +451,7 @@ def test_a_family_is_linked_both_ways_and_names_all_that_it_waits_for(days: Show
     assert (child.state, check.name, check.done, check.jobs) == ("delayed", "decision/check", 1, 2)
     assert [days.queue.job(one).parent for one in ("o", child.id, child.job_id)] == [None, "o", "o"]
     assert [one.parent for one in days.queue.jobs(name="shown.ask")] == [child.job_id]
-    assert count_sleepers(days.rig.store) == 3
+    assert sleepers(days) == 3
     message = days.why(child.job_id).sentence
     assert "the event paid, the event withdrawn and its run 'decision/check' (1 of 2 jobs done) for" in message
     assert "is in 3 days; `callboard send o paid` or `callboard send o withdrawn` sends" in message
@@ -461,7 +464,7 @@ def test_a_family_is_linked_both_ways_and_names_all_that_it_waits_for(days: Show
     days.board.give("send", sure="yes", job=child.job_id, event="withdrawn", answer="send")
     assert days.why(child.job_id).code == "waking"
     days.work()
-    assert (days.result("o"), count_sleepers(days.rig.store)) == ("left", 0)
+    assert (days.result("o"), sleepers(days)) == ("left", 0)
     assert "left came first" in days.page("job", id=child.job_id)
 
 

@@ -148,7 +148,7 @@ def test_a_repeated_post_gets_the_first_reply_after_its_reader_has_continued(eng
     replies = [engine.queue.query(job_id, request, 0) for request, job_id in first.items()]
     assert [engine.queue.query(job_id, request, 0) for request, job_id in post_all().items()] == replies
     engine.rig.store.prune_finished()
-    assert engine.queue.job(post_all()["a"]).state == "waiting", "a pruned reader's id is of no use"
+    assert engine.queue.job(post_all()["a"]).state == "delayed", "a pruned reader's id is of no use"
 
 
 def test_a_failed_reader_fails_only_the_request_that_it_took(engine):

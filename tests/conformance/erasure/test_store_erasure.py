@@ -212,7 +212,8 @@ def test_other_tenants_parent_is_woken_and_their_child_stays(engine):
     assert erase(engine).shared_jobs == ("parent",)
     engine.work()
     assert engine.result("parent") == "gone"
-    assert [job.name for job in engine.rig.store.jobs(JobState.WAITING, None, 9)] == ["customer.ask", "~workflow"]
+    assert [job.name for job in engine.rig.store.jobs(JobState.DELAYED, None, 9)] == ["customer.ask"]
+    assert [job.name for job in engine.rig.store.jobs(JobState.WAITING, None, 9)] == ["~workflow"]
 
 
 def test_shared_workflow_keeps_the_result_until_it_has_completed(engine):

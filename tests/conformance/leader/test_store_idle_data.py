@@ -202,7 +202,7 @@ def test_partial_update_goes_before_overdue_checks_under_a_new_leader(rig: Rig):
 @pytest.mark.parametrize(("counted_max", "shown"), [(4, "2+"), (5, "4")])
 def test_status_reads_few_sleepers_if_it_cannot_count_all(rig: Rig, monkeypatch, counted_max: int, shown: str):
     monkeypatch.setattr("callboard.reads.status.WAITING_MAX", counted_max)
-    monkeypatch.setattr("callboard.reads.sleepers.TIMED_MAX", 2)
+    monkeypatch.setattr("callboard.reads.status.TIMED_MAX", 2)
     cluster, store = Cluster(rig), rig.store
     cluster.queue.push_many([wait.bind() for _ in range(4)])
     cluster.work()

@@ -120,4 +120,4 @@ def test_selection_without_a_single_meaning_cancels_nothing(queue):
     assert board.http.get("/restart?action=cancel&q=tenant:Asleep").status_code == 400
     with pytest.raises(callboard.InvalidArgument, match="queue is empty"):
         queue.cancel_all(queue="", name="web_restarts.credit")
-    assert queue.job("asleep").state == "waiting"
+    assert queue.job("asleep").state == "delayed"

@@ -35,6 +35,12 @@ for _, state in ipairs(STATES) do
   end
 end
 
+-- Jobs that ask for admission later are listed as delayed, although their queues' sets count them as waiting.
+local ONLY, ASKS_LATER = #STATES == 1 and STATES[1], P .. 'waits:' .. LIST_ADMISSION_LATER
+local has_later = (ONLY == DELAYED or ONLY == WAITING) and CALL('EXISTS', ASKS_LATER) == 1
+if has_later and ONLY == DELAYED then sets[#sets + 1] = ASKS_LATER end
+local function is_listed(range) return not (has_later and ONLY == WAITING and CALL('ZSCORE', ASKS_LATER, range)) end
+
 local from, left, scanned, ranges = A[Arg.start], A[Arg.scan_limit], 0, {}
 for i, set in ipairs(sets) do
   if left <= 0 then break end
@@ -47,16 +53,19 @@ for i, set in ipairs(sets) do
     for _, range in ipairs(held and ranges_in(assignments_of(set, held, QUEUE ~= '' and QUEUE))
       or CALL('ZREVRANGE', set, from, from + n - 1)) do
       local ref = ref_in(range)
-      if ref + jobs_in_range(range) - 1 > FLOOR and (before == 0 or ref < before) then ranges[#ranges + 1] = range end
+      if ref + jobs_in_range(range) - 1 > FLOOR and (before == 0 or ref < before) and is_listed(range) then
+        ranges[#ranges + 1] = range
+      end
     end
     scanned, left, from = scanned + n, left - n, 0
   end
 end
 local following = ENDED and CALL('ZREVRANGE', sets[1], A[Arg.start] + scanned, A[Arg.start] + scanned, 'WITHSCORES')[2]
 local ended_ms = following and tonumber(following) or false
-if not ENDED or QUEUE == '' then return reply(before, ranges, scanned, left <= 0, ended_ms) end
+local is_mixed = ENDED or (has_later and ONLY == DELAYED)
+if not is_mixed or QUEUE == '' then return reply(before, ranges, scanned, left <= 0, ended_ms) end
 
--- All queues share the sets of ended jobs, so filter by queue.
+-- All queues share the sets of ended jobs, and that list, so filter by queue.
 local ids, found = {}, {}
 for i, range in ipairs(ranges) do ids[i] = cut(range, ID_START) end
 for i, data in ipairs(fields(P .. 'packs', ids)) do

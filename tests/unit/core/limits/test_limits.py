@@ -7,7 +7,7 @@ import pytest
 import callboard
 from callboard import Tenant, Workflow, testing
 from callboard.core.limits.stored_admission import set_key_limit
-from callboard.core.records import KeyLimit
+from callboard.core.records import JobState, KeyLimit
 
 ran: list[str] = []
 
@@ -51,7 +51,7 @@ def test_a_limited_job_runs_and_another_waits_while_it_is_tried_again(queue):
     testing.drain(queue)
     assert sorted(ran) == ["b", "c", "fails"]
     assert ran.index("fails") < ran.index("b")
-    assert [job.state for job in queue.jobs()] == ["completed", "completed", "waiting"]
+    assert [job.state for job in queue.jobs()] == ["completed", "completed", "delayed"]
     testing.drain(queue, delayed=True)
     assert ran[3:] == ["fails"]
 
@@ -122,7 +122,7 @@ def test_a_rate_spreads_jobs_over_time(queue):
 def test_delays_hold_and_classes_and_pushes_can_set_limits(queue):
     queue.push(Mail("ada"))
     queue.push(plain.bind("x"), limit=["a", "b"], delay=10)
-    assert [job.state for job in queue.jobs()] == ["waiting", "waiting"]
+    assert [job.state for job in queue.jobs()] == ["delayed", "waiting"]
     testing.drain(queue)
     assert ran == ["mail ada 100"]
     testing.drain(queue, delayed=True)
@@ -167,6 +167,6 @@ def test_a_retry_of_a_failed_job_waits_for_its_key_again(queue):
     job_id = queue.push(bad.bind())
     testing.drain(queue)
     queue.failed.retry(job_id)
-    assert queue.job(job_id).state == "waiting"
+    assert queue.store.job(job_id).state is JobState.WAITING
     testing.drain(queue)
     assert ran == ["bad", "bad"]

@@ -104,4 +104,5 @@ def test_each_feature_file_is_on_the_kv_page():
         "commands/retry_now.py",
         "storage/key_lists.py",
         "monitoring/due_work.py",
+        "monitoring/state_pages.py",
     }
