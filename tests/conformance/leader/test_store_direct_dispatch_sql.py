@@ -57,6 +57,12 @@ def ready_jobs_are_passed_by(kind: str, patch: Patch) -> None:
     edit(DIALECTS[kind](), "dispatch.room", line, f"1 = 0 AND {line}", patch)
 
 
+def pauses_are_ignored(kind: str, patch: Patch) -> None:
+    """PostgreSQL looks for a pause before and after it takes the lock."""
+    for name in ("lock_for_push", "push"):
+        in_sql(name, "q.paused = 0", "true")(kind, patch)
+
+
 def never_silent(_kind: str, patch: Patch) -> None:
     """A node that does not beat gets jobs."""
     patch.setattr(commands, "beats", lambda *_: True)
@@ -90,10 +96,10 @@ MUTANTS = {
 }
 ON_POSTGRESQL = {
     "an epoch that is over": (
-        in_sql("lock_for_push", "= t.epoch::text", "<> ''"),
+        in_sql("push", "t.epoch = best.epoch", "true"),
         check_a_new_leaders_wait_revives_no_order,
     ),
-    "a paused queue": (in_sql("lock_for_push", "q.paused = 0", "true"), ends("pause")),
+    "a paused queue": (pauses_are_ignored, ends("pause")),
     "a node that drains": (in_sql("push", "'draining'", "'other'"), ends("drain")),
     "no room": (in_sql("push", "least(r.most, o.capacity)", "r.most"), ends("no_room")),
     "a silent node": (in_sql("push", "s.ttl_s * 500", "s.ttl_s * 5000"), ends("silence")),
@@ -102,7 +108,7 @@ ON_POSTGRESQL = {
         direct.check_no_job_overtakes_one_that_is_ready,
     ),
     "while one waits to run alone": (
-        in_sql("lock_for_push", "'/alone!'", "'/alone'"),
+        in_sql("push", "'/alone!'", "'/alone'"),
         direct.test_none_while_one_waits_to_run_alone,
     ),
 }

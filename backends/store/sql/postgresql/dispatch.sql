@@ -9,19 +9,26 @@ UPDATE callboard_queues q SET standing = t.standing
 FROM unnest(?1::text[], ?2::text[]) AS t (standing, queue)
 WHERE q.queue = t.queue AND q.standing IS DISTINCT FROM t.standing
 
--- The first half of a direct dispatch; see dispatch.py. If the queue's rules are in force, it takes the locks of an
--- assignment, and leaves the rules in a setting of the transaction. It never waits. Unless ?2 is 0, the rest of the
--- transaction then waits at most so many ms for a lock.
+-- The first half of a direct dispatch; see dispatch.py. If the queue ?1 has rules, it takes the lock of assignments, and
+-- says so in a setting of the transaction. It then returns the seconds that it has waited, and otherwise nothing.
+--   ?2  the most ms that this transaction waits for any lock, or 0 for the session's limit
+--   ?3  the most pushes that may wait for this lock. Each holds a ticket: one of the ?3 advisory locks below its key
 -- name: lock_for_push
-SELECT set_config('callboard.rules', standing, true),
-    CASE WHEN ?2::bigint > 0 THEN set_config('lock_timeout', ?2::bigint::text, true) END
-FROM (
-    SELECT q.standing FROM callboard_store t, callboard_queues q
-    WHERE t.one = 1 AND q.queue = ?1::text AND q.paused = 0 AND q.idle = 1
-        AND {part leader_waits} AND NOT {part any_isolated}
-        AND CASE WHEN split_part(q.standing, '|', 2) = t.epoch::text
-            THEN pg_try_advisory_xact_lock({part assignment_lock}) END
-    FOR SHARE OF t SKIP LOCKED FOR KEY SHARE OF q SKIP LOCKED) AS locked
+WITH ruled AS MATERIALIZED (
+    SELECT CASE WHEN ?2::bigint > 0 THEN set_config('lock_timeout', ?2::bigint::text, true) END
+    FROM callboard_queues q WHERE q.queue = ?1::text AND q.paused = 0 AND {part rules_apply}),
+turn AS MATERIALIZED (
+    SELECT CASE
+        WHEN pg_try_advisory_xact_lock({part assignment_lock}) THEN 0
+        WHEN EXISTS (
+            SELECT 1 FROM generate_series(1, ?3::integer) AS ticket
+            WHERE pg_try_advisory_xact_lock({part assignment_lock} - ticket))
+        THEN (
+            SELECT date_part('epoch', clock_timestamp() - statement_timestamp())
+            FROM pg_advisory_xact_lock({part assignment_lock}))
+        END AS waited_s
+    FROM ruled)
+SELECT waited_s, set_config('callboard.assigns', 'on', true) FROM turn WHERE waited_s IS NOT NULL
 
 -- The second half, for a job that needs nothing else. Its snapshot has all earlier assignments. It pushes the job as
 -- running and delivers it, or else writes and returns nothing.

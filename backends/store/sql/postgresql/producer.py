@@ -1,8 +1,16 @@
 """Pushes to PostgreSQL, on the store's own connections or in a caller's transaction.
 
-A single job takes one round trip. It goes straight to a pool if the leader's rules allow (dispatch.py), or else is
-stored and announced to the leader (arrivals.py). A statement that meets anything unusual writes nothing, and the
-general push of `ProducerPart` takes over.
+A push tries the ways that fit it, in this order. One that meets anything unusual writes nothing.
+
+    way            for                                           is in
+    `_dispatch`    one plain job, if its queue has rules         dispatch.py: it goes straight to a pool
+    `_push_alone`  one plain job                                 single_push.py: it is announced to the leader
+    `_push_group`  the plain jobs of concurrent callers          the same
+    `push_within`  one job in a caller's transaction             single_push.py: commit_watcher.py announces it
+    `_push`        any jobs                                      sql/producer.py
+
+The first four take one round trip. `is_plain` says which jobs are plain. What a producer remembers of earlier pushes
+only saves it a try that would fail: each statement checks its conditions itself.
 """
 
 from __future__ import annotations
@@ -10,12 +18,11 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from callboard.backends.store.lock_waits import RowLocked, waits_briefly
+from callboard.backends.store.lock_waits import waits_briefly
 from callboard.backends.store.sql.dialect import CommitUncertain
 from callboard.backends.store.sql.direct_dispatch import DirectDispatchStore
-from callboard.backends.store.sql.statements import texts_of
 from callboard.backends.store.sql.tx import again
-from callboard.core.errors import QueueError, StoreUnavailable
+from callboard.core.errors import QueueError
 from callboard.core.leader.dispatch_rules import ARRIVAL_MARGIN_MS
 from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.records import Arrival, PushReceipt
@@ -23,8 +30,7 @@ from callboard.core.storage.batches import firsts_in
 
 from .arrays import Texts, columns
 from .caller_transaction import CallerConnection, run_within, visit
-from .dispatch import GeneralDispatcher, dispatch_calls, fits_notification
-from .errors import is_lock_timeout
+from .dispatch import GeneralDispatcher, fits_notification
 from .payloads import encode_arrival
 from .single_push import (
     PushedRow,
@@ -54,22 +60,24 @@ if TYPE_CHECKING:
     from .async_caller import LoopCaller
     from .commit_watcher import CommitWatcher
     from .database import Database
+    from .dispatch import PlainDispatcher
     from .notifier import PostgresqlNotifier
 
 
 class PostgresqlProducer(DirectDispatchStore):
-    """The part of `PostgresqlStore` that pushes jobs."""
+    """The part of `PostgresqlStore` that pushes jobs. That class sets these members."""
 
     _notifier: PostgresqlNotifier
     _database: Database
     _address: PostgresqlAddress
     _commits: CommitWatcher
+    _plain_dispatcher: PlainDispatcher
     _schema: str
     _role: str
     _queues: dict[str, tuple[Any, ...]]
-    """The last seen queue settings, which save a push the round trip of a fast path that would be refused."""
+    """The aging and the maximum depth of each queue, as a general push last read them."""
     _undispatched: set[str]
-    """The queues whose last push found no rules in force. The next one saves itself the try."""
+    """The queues whose last push found no rules in force."""
     _last_assignment = 0
     """The highest assignment number that this store object has issued."""
     _caller_was_serializable = False
@@ -82,78 +90,73 @@ class PostgresqlProducer(DirectDispatchStore):
         self._queues.update((queue, (aging_ms, max_depth)) for queue, aging_ms, max_depth, _ in rows)
 
     def _push_singles(self, jobs: Sequence[NewJob]) -> PushReceipt:
-        if not self._fit_one_statement(jobs):
-            return self._push(jobs)
+        """Push jobs that are in no batch, by the first way that takes them."""
         try:
-            receipt = self._push_single(jobs[0]) if len(jobs) == 1 else self._push_group(jobs)
+            receipt = self._push_one(jobs[0]) if len(jobs) == 1 else self._push_group(jobs)
         except CommitUncertain as unanswered:
             # The connection may have died unnoticed while it was idle. The id keeps a second push from adding a job.
             try:
                 return self._push(jobs)
             except QueueError as error:
                 raise CommitUncertain(f"{unanswered.message}; then {error.message}", cause=error) from error
-        return self._push(jobs) if receipt is None else receipt
+        return receipt or self._push(jobs)
 
-    def _fit_one_statement(self, jobs: Sequence[NewJob]) -> bool:
-        if len(jobs) == 1:
-            seen = self._queues.get(jobs[0].queue)
-            return is_plain(jobs[0]) and (seen is None or not is_refused(jobs[0], *seen))
-        # Only for a shared write, whose callers push alone after an error such as a unique violation.
-        return waits_briefly.get() and all(
-            is_plain(job)
-            and self._bound.is_far(job.queue)
-            and ((seen := self._queues.get(job.queue)) is None or not is_refused(job, *seen))
-            for job in jobs
-        )
-
-    def _push_group(self, jobs: Sequence[NewJob]) -> PushReceipt | None:
-        """Write, commit and notify in one round trip. Returns None if nothing was written."""
-        statement = self._dialect.statements["producer.push_group"]
-        values = columns(statement, [group_row(job, self._options.aging_s) for job in jobs])
-        ((new,),), notified = self._write_jobs((statement, (*values, *self._guard_values())), jobs)
-        return PushReceipt(tuple(job.id for job in jobs), new, notified) if new else None
+    def _fits_one_statement(self, job: NewJob) -> bool:
+        """Return whether the job is plain, and its queue is not known to need the general push."""
+        settings = self._queues.get(job.queue)
+        return is_plain(job) and (settings is None or not is_refused(job, *settings))
 
     @again
-    def _push_single(self, job: NewJob) -> PushReceipt | None:
-        """Write, commit and notify, mostly in one round trip. Returns None if nothing was written."""
-        if job.queue not in self._undispatched and self._dispatch(job):
-            return PushReceipt((job.id,), 1, notified=False)
+    def _push_one(self, job: NewJob) -> PushReceipt | None:
+        """Return None if nothing was written, like each of the ways below."""
+        if not self._fits_one_statement(job):
+            return None
+        return self._dispatch(job) or self._push_alone(job)
+
+    def _dispatch(self, job: NewJob) -> PushReceipt | None:
+        """Push the job straight to a pool."""
+        if job.queue in self._undispatched or not self._plain_dispatcher.accepts(job) or self._is_full(job.queue):
+            return None
+        if not (assigned := self._plain_dispatcher.push(job, self._guard_values())):
+            return None
+        self._record_assignment(assigned)
+        return PushReceipt((job.id,), 1, notified=False)
+
+    def _is_full(self, queue: str) -> bool:
+        """Return whether the queue has the most jobs that any may have. Far below that, they are seldom counted."""
+        if self._bound.is_far(queue):
+            return False
+        ((live, *_),) = self._database.write_idempotent(self._dialect.statements["producer.live_jobs"], (queue,))
+        self._bound.record(queue, live)
+        return bool(live >= self._bound.most)
+
+    def _push_alone(self, job: NewJob) -> PushReceipt | None:
+        """Store the job for the leader to assign, and learn whether the next one should try `_dispatch`."""
         name, values = push_call(job, self._push_target(job))
         rows, notified = self._write_jobs((self._dialect.statements[name], values), (job,))
         if not rows:
             return None
         pushed = PushedRow(*rows[0])
-        if pushed.has_rule and notified:
+        if pushed.has_rule and notified:  # only a waiting leader is notified, and only its rules are in force
             self._undispatched.discard(job.queue)
-        elif topic_of(job) == "leader":
+        elif topic_of(job) == "leader":  # a job that is not ready shows nothing about that
             self._undispatched.add(job.queue)
         return self._single_receipt(job, pushed.live_jobs, notified=notified)
 
-    def _dispatch(self, job: NewJob) -> bool:
-        """Try to push the job straight to a pool. Return False if nothing was written."""
-        statements = self._dialect.statements
-        calls = dispatch_calls(job, self._options.aging_s, self._notifier.channel, self._guard_values())
-        if not calls:
-            return False
-        if not self._bound.is_far(job.queue):
-            ((live, *_),) = self._database.write_idempotent(statements["producer.live_jobs"], (job.queue,))
-            self._bound.record(job.queue, live)
-            if live >= self._bound.most:
-                return False
-        # An open transaction may have pushed the same id. The usual push waits for it without the lock of assignments.
-        try:
-            _, dispatched = self._database.write_all(texts_of(statements, calls))
-        except RowLocked:
-            return False
-        except StoreUnavailable as error:
-            if not is_lock_timeout(error.cause):
-                raise
-            return False
-        if dispatched:
-            self._record_assignment(dispatched)
-        return bool(dispatched)
+    def _push_group(self, jobs: Sequence[NewJob]) -> PushReceipt | None:
+        """Store the jobs of a shared write. Only its callers push again, each alone, after a unique violation."""
+        is_shared_write = waits_briefly.get()
+        if not (
+            is_shared_write and all(self._fits_one_statement(job) and self._bound.is_far(job.queue) for job in jobs)
+        ):
+            return None
+        statement = self._dialect.statements["producer.push_group"]
+        values = columns(statement, [group_row(job, self._options.aging_s) for job in jobs])
+        ((new,),), notified = self._write_jobs((statement, (*values, *self._guard_values())), jobs)
+        return PushReceipt(tuple(job.id for job in jobs), new, notified) if new else None
 
     def _dispatcher(self, tx: Tx, rule: str, row: BatchGroup) -> GeneralDispatcher | None:
+        """Return the direct dispatch for a general push, unless the job is too large for it."""
         del rule  # it is read again, under its locks
         ((job_id, _, body, _),) = row.own
         if not fits_notification(job_id + row.common.name + row.queue, body + row.common.options):
