@@ -1,9 +1,10 @@
-"""What a durable function enqueues between its steps is enqueued once, and what it has rolled back does not count."""
+"""Durable functions and Django's transactions: what is enqueued between steps, and steps within `atomic()`."""
 # ruff: noqa: PT009 - Django runs these, not pytest
 
 from django.db import transaction
 from django.test import TestCase
 from shelf import tasks
+from shelf.models import Book
 
 import callboard
 from callboard import testing
@@ -40,3 +41,44 @@ class BetweenSteps(TestCase):
         others = [job.id for job in queue.jobs() if job.id != job_id]
         self.assertEqual(sorted(queue.result(one, 0) for one in others), [2, 3, 4, 5, 6, 7])
         self.assertEqual(queue.job(job_id).warnings, ())
+
+
+def shelve(title):
+    return Book.objects.create(title=title).pk
+
+
+@callboard.job
+@transaction.atomic
+def writes_within_atomic():
+    job = callboard.current_job()
+    job.step("shelve", shelve, "Emma")
+    job.sleep("a day", 86_400)
+
+
+@callboard.job
+def writes_beside_atomic():
+    job = callboard.current_job()
+    job.step("plain", shelve, "Emma")
+    book_id = job.step("with its own block", transaction.atomic(shelve), "Persuasion")
+    with transaction.atomic():
+        book = Book.objects.select_for_update().get(pk=book_id)
+        book.state = str(job.step("only reads", Book.objects.count))
+        book.save()
+    job.sleep("a day", 86_400)
+
+
+class StepsAndAtomic(TestCase):
+    def setUp(self):
+        self.queue = self.enterContext(testing.as_default(testing.memory_queue()))
+
+    def test_a_step_that_a_rollback_could_undo_is_refused(self):
+        job_id = writes_within_atomic.push()
+        testing.drain(self.queue, delayed=True)
+        job = self.queue.job(job_id)
+        self.assertEqual((job.state, job.attempts, Book.objects.count()), ("failed", 1, 0))
+        self.assertIn("step 'shelve' writes within an atomic() block around it", job.error)
+
+    def test_other_uses_of_atomic_work(self):
+        writes_beside_atomic.push()
+        testing.drain(self.queue, delayed=True).assert_no_failures()
+        self.assertEqual(dict(Book.objects.values_list("title", "state")), {"Emma": "new", "Persuasion": "2"})
