@@ -59,6 +59,13 @@ def test_a_debugged_command_keeps_its_exit_code(place):
             assert ("Traceback" in done.err) == shown
 
 
+def test_a_refused_definition_is_reported_at_the_app_s_line(place, tmp_path):
+    (tmp_path / "hourly.py").write_text("import callboard\n@callboard.job(cron='0/90 * * * *')\ndef report(): pass\n")
+    done = place.run("push", "report", "--app", "hourly")
+    assert done.code == 2
+    assert "hourly.py:2 " in done.err
+
+
 @pytest.mark.parametrize("as_json", [(), ("--json",)])
 def test_unknown_id_does_not_stop_the_other_ids(place, as_json):
     fail_jobs(place, 2)
