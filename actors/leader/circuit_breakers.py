@@ -76,7 +76,7 @@ class CircuitBreakers:
 
         trials = self._read_trials(before)
         self._send_trials(epoch, before, trials, found)
-        # A node of version 1 reports no completions, nor does one that is killed just after one.
+        # A trial's completion may be unreported, as by a node that is killed just after it, or by one of 1.5.0.
         seen |= {
             before.current_name(job.name): Evidence(now_ms, None, "")
             for job in trials

@@ -350,9 +350,9 @@ class RunState:
     def report_divergence(self, code: WarningCode, name: str, message: str) -> None:
         """Refuse a job whose replay differs from what is stored, and so would give a wrong result.
 
-        Version 1 only warned, and went on. No new code could mend what it has stored since, so its jobs still do.
+        An unchecked history may have gone on after such a replay. No code could mend that, so its job is only warned.
         """
-        if not self.history.is_of_version_1:
+        if not self.history.is_unchecked:
             self.refuse(message)
         self.warn(code, name, message)
 

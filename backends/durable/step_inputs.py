@@ -68,7 +68,7 @@ class StepInputs:
         if (data := state.history.changes.get(call.key)) is None:
             state.check_arguments(call)
             for name in mutated_in(state.history.arguments.get(call.key) or b"", self._data):
-                self._warn(name, "version 1 has not stored that change")
+                self._warn(name, "that change was not stored")
             return
         stored = changes_in(data)
         state.check_arguments(call, other_items=other_items(self._data, stored))

@@ -130,7 +130,7 @@ class AgentRun:
         while (stored := history.prompts.get(name := next(free))) is not None:
             if stored != digest:
                 skipped = skipped or name
-            elif history.deps.get(name) in (deps, None):  # version 1 has stored none
+            elif history.deps.get(name) in (deps, None):  # a stored run may lack them
                 return name
             else:
                 alike = alike or name

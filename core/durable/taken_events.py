@@ -1,4 +1,4 @@
-"""The events that version 1 would have given to a second job, which now waits for one of its own."""
+"""The events that another job has taken, although a job with an unchecked history may count on them too."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from callboard.core.durable.children import parent_of
 from callboard.core.durable.deploy_findings import Finding
 from callboard.core.durable.events import Receiver, answer_in
 from callboard.core.durable.history import load_history
-from callboard.core.durable.history_format import is_of_version_1
+from callboard.core.durable.history_format import is_unchecked
 from callboard.core.kv.kinds import EVENT
 from callboard.core.kv.values import InList
 from callboard.core.storage.ids import flow_of
@@ -31,7 +31,7 @@ class TakenEvents:
         """Read nothing yet."""
         self._store = store
         self._events = cache(self._read_events)
-        self._is_of_version_1 = cache(lambda job_id: is_of_version_1(load_history(store, job_id)))
+        self._is_unchecked = cache(lambda job_id: is_unchecked(load_history(store, job_id)))
 
     def _read_events(self, mailbox_id: str) -> list[Answer]:
         (entries,) = self._store.read_entries([InList(EVENT, mailbox_id, _EVENTS_MAX)]).entries
@@ -54,7 +54,7 @@ class TakenEvents:
             if not is_taken or not (event.name in awaited or may_wait_for_more):
                 continue
             alike = {mailbox_id: one for mailbox_id, one in events if one.name == event.name}
-            if receiver.choose(alike, None) is None and any(map(self._is_of_version_1, (job_id, event.taker))):
+            if receiver.choose(alike, None) is None and any(map(self._is_unchecked, (job_id, event.taker))):
                 findings[event.name] = _finding(event.name, is_awaited=event.name in awaited)
         return list(findings.values())
 

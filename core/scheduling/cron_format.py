@@ -1,6 +1,6 @@
 """The stored form of a cron entry: one key-value entry, whose position is the last decided tick.
 
-Nodes of the last release read and fire the same entries, and keep the fields that they don't know.
+A node keeps the fields that it doesn't know, so fields may only be appended.
 """
 
 from __future__ import annotations

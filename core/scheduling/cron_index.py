@@ -7,9 +7,9 @@
 | `cron_list` | `program` and the name | `program`, if it has one | a digest of the name |
 | `cron_list` | `skipped` and the name | `skipped`, if its last tick made no job | a digest of the name |
 
-It is written with the entries. The last release writes only those, and empties the guard `SCHEDULE_GUARD` when it does.
-So the index is complete while the guard has the data `INDEXED`. Otherwise readers read all entries, and the leader
-rebuilds it. The ticks of an old leader leave the guard alone: they only make positions too early, which does no harm.
+It is written with the entries. A write without it empties the guard `SCHEDULE_GUARD`, so the index is complete while
+the guard has the data `INDEXED`. Otherwise readers read all entries, and the leader rebuilds it. A tick that is stored
+without the index leaves the guard alone: it only makes a position too early, which does no harm.
 """
 
 from __future__ import annotations

@@ -138,7 +138,7 @@ def rebuild_index(store: KvStore) -> Iterator[bool]:
 
     def complete(found: Found) -> tuple[Change | None, None]:
         (guard,) = found.entries
-        if not guard or guard[0].data != INDEXING:  # the last release has written meanwhile: it takes another round
+        if not guard or guard[0].data != INDEXING:  # an entry was written without the index: another round follows
             return None, None
         return Change([Put(GUARD, SCHEDULE_GUARD, INDEXED)], [hold_guard(SCHEDULE_GUARD, guard)]), None
 

@@ -170,7 +170,7 @@ def after_firing(row: ScheduleRow, tick_ms: int) -> ScheduleRow:
 
 def rewound(row: ScheduleRow, now_ms: int) -> ScheduleRow:
     """Return an entry that goes on from now, if its last tick is ahead of the clock."""
-    if row.fired_ms is not None and not _has_fired(row, row.fired_ms):  # a leader of the last release has fired it
+    if row.fired_ms is not None and not _has_fired(row, row.fired_ms):  # the tick was stored without its span
         row = after_firing(row, row.fired_ms)
     return row._replace(last_tick_ms=min(row.last_tick_ms, now_ms))
 

@@ -1,6 +1,6 @@
 """Unique keys as they are stored. A key belongs to its job's name, so it is stored with a digest of that.
 
-A bare key has no such suffix: it is shared, or a release before 2.0 has stored it. Its holder stands in only for pushes
+A bare key has no such suffix: it is shared, or was stored without one. Its holder stands in only for pushes
 of its own job, and for those that give the bare key too. A renamed job also finds its key under its aliases.
 """
 
