@@ -52,6 +52,17 @@ def sleeper(name: str) -> list:
 
 
 @callboard.job(max_attempts=1)
+def saga(name: str) -> str:
+    """Has a bug after its event, while there is a file `typo`."""
+    job = callboard.current_job()
+    job.compensate("refund", echo.bind(f"{name}/refund"))
+    job.receive("go")
+    if Path("typo").exists():
+        raise NameError(name)
+    return job.step("ship", report, f"{name}/ship")
+
+
+@callboard.job(max_attempts=1)
 async def long_sleeper(name: str) -> list:
     """Sleeps in the way that its name says."""
     job = callboard.current_job()
