@@ -136,10 +136,35 @@ _REDIS_PEERS = (
     _peer("rq", "RQ (fork a job)", "rq", "redis"),
     _peer("rq-simple", "RQ, SimpleWorker", "rq", "redis", "rq.SimpleWorker"),
 )
+
+
+def _in_batches(peer: Contender, size: int) -> Contender:
+    """Return a peer that drains the backlog in batches of this size, however many slots that takes."""
+    return replace(
+        peer,
+        name=f"{peer.name}-{size}",
+        title=f"{peer.title} with batches of {size:,}",
+        variables=MappingProxyType({"BENCH_BATCH": str(size)}),
+        measures=frozenset({"noop"}),
+    )
+
+
+_BATCHING_PEERS = (
+    _peer("oban", "oban-py", "oban", "postgresql"),
+    replace(_peer("pgqueuer", "PgQueuer", "pgqueuer", "postgresql"), measures=SHORT),
+    replace(_peer("awa", "awa", "awa", "postgresql", kind="awa-pg"), measures=SHORT),
+)
+BATCH_SIZES = (100, 1_000)
+"""Those that the peers above try beside their defaults. A comparison takes the best."""
+BATCHED = tuple(_in_batches(peer, size) for peer in _BATCHING_PEERS for size in BATCH_SIZES)
 _OTHER_PEERS = (
     _peer("huey-sqlite", "Huey, SQLite", "huey", "sqlite"),
     _peer("procrastinate", "Procrastinate", "procrastinate", "postgresql"),
-    _peer("oban", "oban-py", "oban", "postgresql"),
+    *_BATCHING_PEERS,
+    *BATCHED,
+)
+_GRAPHILE = Contender(
+    "graphile-default", "graphile-worker (Node.js)", "graphile", NODE, "postgresql", "graphile-worker", measures=SHORT
 )
 _FOREIGN_PEERS = (
     Contender(
@@ -152,7 +177,8 @@ _FOREIGN_PEERS = (
         MappingProxyType({"MALLOC_ARENA_MAX": "2"}),
     ),
     Contender("bullmq", "BullMQ (Node.js)", "bullmq", NODE, "redis", "bullmq"),
-    Contender("graphile", "graphile-worker (Node.js)", "graphile", NODE, "postgresql", "graphile-worker"),
+    _GRAPHILE,
+    replace(_in_batches(_GRAPHILE, 500), name="graphile", measures=ALL),
 )
 _STORES = ("redis", "sqlite", "postgresql", "mariadb", "mysql")
 _OURS = tuple(_ours(place, pool) for place in _STORES for pool in ("thread", "process"))
@@ -341,6 +367,7 @@ ORDINARY_DAY = (
     *_COROUTINES,
     _steady("process", "callboard, process", "callboard", "process"),
     _steady("far-asyncio", "callboard, asyncio", "callboard", "asyncio", rtt_ms=loads.RTT_MS),
+    _steady("far-process", "callboard, process", "callboard", "process", rtt_ms=loads.RTT_MS),
     _steady("far-oban", "oban-py", "oban", rtt_ms=loads.RTT_MS),
     _steady("redis", "callboard, process", "callboard", "process", place="redis"),
     _steady("celery-node", "callboard node --celery", "callboard", "node", **_CELERY_APP),

@@ -156,20 +156,21 @@ _LOAD, _REMOTE, _CALLS = "load-postgresql", "remote-postgresql", "calls-postgres
 _KEYS = ("key", "tenant", "serial key")
 _POSTGRESQL = "callboard-postgresql-thread"
 _REAL = "real-thread-postgresql"
-_DAY = "steady-asyncio"
+_DAY, _ASYNC_DAY = "steady-process", "steady-asyncio"
 _NODE, _WORKER, _CELERY = "steady-celery-node", "steady-celery-worker", "steady-celery-redis"
 GOALS = (
     *_count("a job of an ordinary day", "light", _DAY, statements=8, commits=3),
-    *_count("a tenant's job of an ordinary day", "tenants", _DAY, statements=16),
+    *_count("a tenant's job of an ordinary day (asyncio)", "tenants", _ASYNC_DAY, statements=16),
     Goal("a job of an ordinary day on Redis", 40, _Own("steady-redis", "light statements"), less=True, unit="commands"),
     *(
         Goal(f"an ordinary day: {what}", goal, _Against(ours, theirs, name), less=True)
         for what, goal, ours, theirs, name in (
-            ("the server's CPU", 0.8, _DAY, "steady-oban", "light server cpu"),
-            ("wait p50", 0.7, _DAY, "steady-oban", "light p50"),
-            ("wait p99", 1, _DAY, "steady-oban", "light p99"),
-            ("wait p99 after a quiet minute", 1, _DAY, "steady-oban", "burst p99"),
-            ("wait p50, 2 ms away", 0.7, "steady-far-asyncio", "steady-far-oban", "light p50"),
+            ("the server's CPU", 0.9, _DAY, "steady-oban", "light server cpu"),
+            ("wait p50", 0.5, _DAY, "steady-oban", "light p50"),
+            ("wait p99", 0.9, _DAY, "steady-oban", "light p99"),
+            ("wait p99 after a quiet minute, asyncio", 1, _ASYNC_DAY, "steady-oban", "burst p99"),
+            ("wait p50, 2 ms away", 0.7, "steady-far-process", "steady-far-oban", "light p50"),
+            ("wait p99, 2 ms away", 0.5, "steady-far-process", "steady-far-oban", "light p99"),
             ("wait p50 of Celery tasks on a node, 100/s", 1, _NODE, _CELERY, "light p50"),
             ("wait p50 of Celery tasks on a node, 400/s", 1, _NODE, _CELERY, "busy p50"),
             ("CPU of Celery's worker on callboard, 100/s", 1.5, _WORKER, _CELERY, "light worker cpu"),
@@ -195,6 +196,11 @@ GOALS = (
         "drain on PostgreSQL, thread, against the fastest peer",
         30,
         _AgainstBest(_POSTGRESQL, "postgresql", "drain noop"),
+    ),
+    Goal(
+        "backlog of single pushes on PostgreSQL, against PgQueuer with batches of 100",
+        2,
+        _Against(_LOAD, "pgqueuer-100", "backlog plain rate", "drain noop"),
     ),
     Goal("drain on PostgreSQL, thread, against graphile-worker", 2, _Against(_POSTGRESQL, "graphile", "drain noop")),
     Goal("drain on Redis, thread, against BullMQ", 10, _Against(THREAD, "bullmq", "drain noop")),

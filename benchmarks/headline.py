@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from contenders import APP, BY_NAME, CONTENDERS, ORDINARY_DAY, SHORT
+from contenders import APP, BATCHED, BY_NAME, CONTENDERS, ORDINARY_DAY, SHORT
 
-LIMIT_S = 1_320.0
+LIMIT_S = 1_560.0
 """No trial begins that is likely to end later."""
 SCRIPTS = ("leader", "failover", "idle", "startup")
 ENGINES = ("calls-postgresql", "calls-restate", "calls-dbos")
@@ -21,15 +21,25 @@ QUEUES = {
         "rq-simple",
         "bullmq",
     ),
-    "postgresql": ("callboard-postgresql-process", "oban", "procrastinate", "graphile"),
+    "postgresql": (
+        "callboard-postgresql-process",
+        "oban",
+        "pgqueuer",
+        "awa",
+        "procrastinate",
+        *(one.name for one in BATCHED),
+        "graphile-default",
+        "graphile",
+    ),
     "sqlite": ("callboard-sqlite-process", "huey-sqlite"),
 }
 APPS = tuple(one.name for one in CONTENDERS if one.group == APP)
 ONCE = frozenset(
     {"callboard-redis-thread", "saq", "celery-prefork", "rq-simple", "bullmq", "procrastinate", "graphile"}
-    | {"steady-awa", "steady-redis"}
+    | {"steady-awa", "steady-redis", "awa", "graphile-default"}
 )
 """Measured in the first turn only: they are seldom or never part of a ratio of rates or times."""
+_ON_REDIS = SHORT | {"sleep 10 ms"}
 _LOADS = {
     "load": frozenset({"backlog plain", "backlog keys", "backlog steps", "reply asleep"}),
     "remote": frozenset({"backlog steps"}),
@@ -43,7 +53,7 @@ PLAN = (
         for who in ("postgresql", "dbos")
     ),
     *(
-        replace(BY_NAME[name], measures=SHORT | {"sleep 10 ms"} if place == "redis" else SHORT)
+        replace(BY_NAME[name], measures=BY_NAME[name].measures & (_ON_REDIS if place == "redis" else SHORT))
         for place, names in QUEUES.items()
         for name in names
     ),

@@ -46,10 +46,11 @@ fair](README.md). Engines promise different things, which no figure shows: see t
 
 ## Wins and losses
 
-The main figures beside the best other for Python, and the worst losses to any peer. They are rounded medians, on
-PostgreSQL unless a row names a store; \\* marks a single measurement, and *level* is within a tenth. The longer your
-jobs, the less these matter. A backlog's rate says how fast workers get through jobs that already wait, not how fast
-you can push. For the backlog from single pushes, the others count with theirs from a bulk push.
+The main figures beside the best other for Python, and four of the largest losses. They are rounded medians, on
+PostgreSQL and with the default executor unless a row says otherwise; \\* marks a single measurement, and *level* is
+within a tenth. The longer your jobs, the less these matter. A backlog's rate says how fast workers get through jobs
+that already wait, not how fast you can push. For the backlog from single pushes, the others count with theirs from a
+bulk push.{without_backlog}
 
 {summary}
 
@@ -81,7 +82,7 @@ by one, go by
 Ten slots. A backlog is pushed job by job to stopped workers, and timed until the store has every end. A job has ten
 steps, and a key lets one job run at a time. A reply is to a message for a job that has waited 1.5 s: callboard's has
 given up its slot by then, while DBOS's keeps its thread. DBOS polls its queue every 10 ms instead of every second.
-With *+2 ms*, a proxy delays each round trip.
+With *+2 ms*, a proxy delays each round trip. callboard's leases are raised to minutes, to outlast the stop.
 
 {loads}
 
@@ -161,6 +162,7 @@ def page(results: Results) -> str:
     losses = frozenset((figure.ours, figure.measure) for figure in summary.losses(results, cells))
     text = _PAGE.format(
         summary=summary.table(results, summary.selection(results, cells)),
+        without_backlog=summary.without_backlog(results),
         ordinary_day=steadyreport.section(results, losses),
         failover=report.failover(results),
         idle=report.idle(results),

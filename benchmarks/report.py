@@ -228,7 +228,8 @@ _LEADER_HEAD = [
 ]
 _LEADER_TEXT = """\
 How many single jobs can one leader assign? Medians on one Redis, with simulated nodes of 10 slots each, for 10 of 100
-queues. [Why there is one leader](../docs/internals/leader.md#one-leader)."""
+queues. Only the leader's rounds are timed. With one node a round has at most 20 jobs, so that row is not the leader's
+limit. [Why there is one leader](../docs/internals/leader.md#one-leader)."""
 _IDLE_TEXT = """\
 One node with the default settings and a cron entry that is not due, counted by the server for a minute after a quiet
 one. Redis's figure includes the commands within scripts, which some providers bill. PostgreSQL does not count a

@@ -29,12 +29,15 @@ POSTGRESQL = Table(
     ("steady-asyncio", "steady-process"),
     ("steady-oban", "steady-pgqueuer", "steady-awa"),
 )
-FAR = Table("PostgreSQL 2 ms away, 100 jobs/s", LIGHT, ("steady-far-asyncio",), ("steady-far-oban",))
+QUIET = Table("PostgreSQL, 100 jobs/s after a quiet minute", BURST, ("steady-asyncio",), ("steady-oban",))
+FAR = Table(
+    "PostgreSQL 2 ms away, 100 jobs/s", LIGHT, ("steady-far-asyncio", "steady-far-process"), ("steady-far-oban",)
+)
 CELERY = Table("a Celery app on Redis, 100 tasks/s", LIGHT, *_CELERY)
 BUSY_CELERY = Table("a Celery app on Redis, 400 tasks/s", BUSY, *_CELERY)
 TABLES = (
     POSTGRESQL,
-    Table("PostgreSQL, 100 jobs/s after a quiet minute", BURST, ("steady-asyncio",), ("steady-oban",)),
+    QUIET,
     FAR,
     Table("PostgreSQL, 100 jobs/s of 50 tenants", TENANTS, ("steady-asyncio",)),
     Table("Redis, 100 jobs/s", LIGHT, ("steady-redis",)),

@@ -91,7 +91,8 @@ def _day(title: str, table: steadyreport.Table, unit: str, **options: bool) -> F
 
 FIGURES = (
     _day("100 jobs/s on three nodes: median wait, ms", steadyreport.POSTGRESQL, "p50", readme=True),
-    _day("100 jobs/s: wait at p99, ms", steadyreport.POSTGRESQL, "p99"),
+    _day("100 jobs/s: wait at p99, ms", steadyreport.POSTGRESQL, "p99", summary=True),
+    _day("100 jobs/s after a quiet minute: wait at p99, ms", steadyreport.QUIET, "p99", summary=True),
     _day("100 jobs/s: the database's CPU for a job, ms", steadyreport.POSTGRESQL, "server cpu", readme=True),
     _day("100 jobs/s: statements for a job", steadyreport.POSTGRESQL, "statements"),
     _day("100 jobs/s: commits for a job", steadyreport.POSTGRESQL, "commits"),
@@ -207,7 +208,7 @@ def update_readme(text: str, results: Results) -> str:
     return (
         f"{text[:start]}## Figures\n\n{figures}\n\n"
         f"Medians by `make bench` on {results.about['cores']} cores, with the default executor unless named{single}.\n"
-        f"{_origins(results, shown)}{_without_backlog()}\n"
+        f"{_origins(results, shown)}{without_backlog(results)}\n"
         "[All wins and losses, and the method](benchmarks/RESULTS.md).\n" + text[text.index("\n## ", start) :]
     )
 
@@ -220,9 +221,9 @@ def _title(figure: Figure) -> str:
     return figure.title
 
 
-def _without_backlog() -> str:
-    """Return a sentence that names the peers on PostgreSQL which run only the steady load, if there are any."""
-    measured = {BY_NAME[name].package for name in QUEUES["postgresql"]}
+def without_backlog(results: Results) -> str:
+    """Return a sentence that names the peers on PostgreSQL which have run only the steady load, if there are any."""
+    measured = {BY_NAME[name].package for name in QUEUES["postgresql"] if results.values.get(name)}
     others = [BY_NAME[name].title for name in steadyreport.POSTGRESQL.peers if BY_NAME[name].package not in measured]
     return f" The backlogs leave out {' and '.join(others)}." if others else ""
 

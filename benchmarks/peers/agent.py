@@ -9,6 +9,7 @@ For ../steady.py it needs only `WORKER` and the coroutine function `push_steady(
 from __future__ import annotations
 
 import asyncio
+import gc
 import importlib
 import inspect
 import json
@@ -45,6 +46,14 @@ class Agent:
 
     def __init__(self, peer: Any) -> None:
         self._peer = peer
+
+    async def carry_out(self, order: str, arguments: dict[str, Any]) -> object:
+        """Run the method that an order names, and return its answer."""
+        if order not in {"setup", "commands"}:
+            await self.call("enter")
+        if order != "until_idle":  # that one ends a load which is being timed
+            gc.collect()  # else the collection that is due after the imports falls into a load
+        return await getattr(self, order)(**arguments)
 
     async def call(self, name: str, *arguments: object) -> None:
         """One of the module's functions, if it has it."""
@@ -148,13 +157,19 @@ class Agent:
         return times_ms
 
     async def steady(self, first: int, arrivals_s: list[float], job_s: float, tenants: int) -> dict[str, float]:
-        """Push each job at its time, from a task of its own, so that a slow push delays no later one."""
-        begun_ns, cpu_s, pushes = time.monotonic_ns(), time.process_time(), []
-        for n, due_s in enumerate(arrivals_s, first):
-            await asyncio.sleep(due_s - (time.monotonic_ns() - begun_ns) / 1e9)
-            options = {"tenant": f"tenant:{n % tenants}"} if tenants else {}
-            pushes.append(asyncio.create_task(self._peer.push_steady(n, job_s, **options)))
-        await asyncio.gather(*pushes)
+        """Push each job at its time, from a task of its own, so that a slow push delays no later one.
+
+        No task is kept after its end, since those would bring on a garbage collection.
+        """
+        begun_ns, cpu_s = time.monotonic_ns(), time.process_time()
+        try:
+            async with asyncio.TaskGroup() as pushes:
+                for n, due_s in enumerate(arrivals_s, first):
+                    await asyncio.sleep(due_s - (time.monotonic_ns() - begun_ns) / 1e9)
+                    options = {"tenant": f"tenant:{n % tenants}"} if tenants else {}
+                    pushes.create_task(self._peer.push_steady(n, job_s, **options))
+        except ExceptionGroup as failures:
+            raise failures.exceptions[0] from None  # the results name its reason
         return {"begun_ns": begun_ns, "cpu_s": time.process_time() - cpu_s}
 
     async def messages(self, name: str, first: int, senders: int, each: int) -> float:
@@ -228,9 +243,7 @@ async def main() -> None:
     while line := await loop.run_in_executor(None, sys.stdin.readline):
         order = json.loads(line)
         try:
-            if order["do"] not in {"setup", "commands"}:
-                await agent.call("enter")
-            answer = {"answer": await getattr(agent, order["do"])(**order["with"])}
+            answer = {"answer": await agent.carry_out(order["do"], order["with"])}
         except Exception as error:  # noqa: BLE001 - the benchmark says it in its results
             answer = {"failed": f"{type(error).__name__}: {error}"}
         out.write(json.dumps(answer) + "\n")

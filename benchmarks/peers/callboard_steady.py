@@ -1,20 +1,33 @@
-"""callboard under the loads of ../steady.py."""
+"""callboard under the loads of ../steady.py.
+
+It imports no other job: a node preloads the code of steps if its app has any, and that would count as its memory.
+"""
 
 from __future__ import annotations
 
 import os
 
-import callboard_peer
 import work
-from callboard_peer import enter, leave, opened, setup
 
 import callboard
 
-__all__ = ["enter", "leave", "setup"]
-WORKER = [__name__ if word == "callboard_peer" else word for word in callboard_peer.WORKER]
-_steady = callboard.job(work.asteady if os.environ["BENCH_POOL"] == "asyncio" else work.steady)
+URL, POOL = os.environ["BENCH_URL"], os.environ["BENCH_POOL"]
+WORKER = ["-m", "callboard", "node", "--app", __name__, "--executor", POOL, "--queue", f"default:{work.SLOTS}"]
+_opened: list[callboard.Queue] = []
+_steady = callboard.job(work.asteady if POOL == "asyncio" else work.steady)
+
+
+def setup() -> None:
+    """Connect, which creates the tables."""
+    _opened.append(callboard.connect(URL))
+
+
+def leave() -> None:
+    """Disconnect."""
+    for queue in _opened:
+        queue.close()
 
 
 async def push_steady(n: int, job_s: float, tenant: str | None = None) -> None:
     """Push one job."""
-    await opened[0].apush(_steady.bind(n, job_s), tenant=tenant)
+    await _opened[0].apush(_steady.bind(n, job_s), tenant=tenant)

@@ -1,4 +1,4 @@
-"""oban-py on PostgreSQL: a queue of 10."""
+"""oban-py on PostgreSQL. It fetches a job for each free slot: of ten, or of BENCH_BATCH."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ WORKER = [
     "--dsn",
     URL,
     "--queues",
-    "default:10",
+    f"default:{work.BATCH or work.SLOTS}",
     "--cron-modules",
     "oban_peer",
     "--log-level",

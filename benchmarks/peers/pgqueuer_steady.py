@@ -1,40 +1,22 @@
-"""PgQueuer on asyncpg, under the loads of ../steady.py. As a program, this is its worker.
-
-`pgq run` fails on its log level with the pinned Typer. This runs on uvloop, as that command does.
-"""
+"""PgQueuer on asyncpg, under the loads of ../steady.py. As a program, this is its worker."""
 
 from __future__ import annotations
 
 import json
-import os
-from typing import Any
 
 import asyncpg
 import uvloop
 import work
-from pgqueuer import AsyncpgDriver, AsyncpgPoolDriver, Job, PgQueuer, Queries
+from pgqueuer import AsyncpgDriver, Job, PgQueuer
+from pgqueuer_peer import URL, leave, opened, setup
 
-URL = os.environ["BENCH_URL"]
+__all__ = ["leave", "setup"]
 WORKER = ["-m", __name__]
-_opened: list[Any] = []
-
-
-async def setup() -> None:
-    """Connect, and create its tables."""
-    pool = await asyncpg.create_pool(URL, min_size=1)
-    _opened.extend([pool, Queries(AsyncpgPoolDriver(pool))])
-    await _opened[1].install()
-
-
-async def leave() -> None:
-    """Disconnect."""
-    for pool in _opened[:1]:
-        await pool.close()
 
 
 async def push_steady(n: int, job_s: float) -> None:
     """Push one job."""
-    await _opened[1].enqueue("steady", json.dumps([n, job_s]).encode())
+    await opened[1].enqueue("steady", json.dumps([n, job_s]).encode())
 
 
 async def _work() -> None:

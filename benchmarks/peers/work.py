@@ -17,6 +17,8 @@ Arguments = dict[str, int | str]
 """Of one job, by name."""
 SLOTS = os.environ.get("BENCH_SLOTS", "10")
 """The number of jobs that run at a time."""
+BATCH = int(os.environ.get("BENCH_BATCH", "0"))
+"""The jobs that a peer fetches at a time, or 0 for its default."""
 REAL = "BENCH_REAL" in os.environ
 """It runs the work of ../realwork.py."""
 CALLS, CALL_S = 5, 0.2

@@ -1,9 +1,11 @@
-// graphile-worker on PostgreSQL, with the batches that its page on performance names: BENCH_SLOTS jobs at a time.
+// graphile-worker on PostgreSQL: BENCH_SLOTS jobs at a time. With BENCH_BATCH it batches as its page on performance says.
 'use strict'
 const { Logger, makeWorkerUtils, run } = require('graphile-worker')
 const { SLOTS, WORK } = require('./work.cjs')
 
 const CHUNK = 1000
+const BATCH = Number(process.env.BENCH_BATCH ?? 0)
+const batching = BATCH ? { localQueue: { size: BATCH }, completeJobBatchDelay: 0, failJobBatchDelay: 0 } : {}
 const connectionString = process.env.BENCH_URL
 const logger = new Logger(() => (level, message) => {
   if (level === 'error' || level === 'warning') console.error(message)
@@ -14,12 +16,7 @@ exports.WORKER = [__filename]
 if (require.main === module) {
   run({
     taskList: WORK,
-    preset: {
-      worker: {
-        connectionString, logger, concurrentJobs: SLOTS, localQueue: { size: 500 },
-        completeJobBatchDelay: 0, failJobBatchDelay: 0,
-      },
-    },
+    preset: { worker: { connectionString, logger, concurrentJobs: SLOTS, ...batching } },
   })
 } else {
   let utils

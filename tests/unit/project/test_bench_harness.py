@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import itertools
 import os
 import runpy
@@ -12,6 +13,7 @@ import socket
 import subprocess
 import sys
 import time
+import weakref
 from collections import Counter
 from contextlib import closing
 from dataclasses import replace
@@ -158,11 +160,11 @@ def test_summary_compares_with_the_best_python_queue_and_computes_the_losses():
 
 def test_a_headline_is_of_the_default_executor_or_names_its_own():
     results = Results(about={"cores": 2})
-    for name, value in (("asyncio", 1), ("process", 2), ("oban", 4), ("far-asyncio", 3), ("far-oban", 6)):
-        results.add(f"steady-{name}", {"light p50": value})
+    for name, value in (("asyncio", 1), ("process", 2), ("oban", 4)):
+        results.add(f"steady-{name}", {"light p50": value, "burst p99": 3 * value})
     assert [row.split(" | ")[:2] for row in summary.table(results).splitlines()[2:]] == [
         ["| 100 jobs/s on three nodes: median wait, ms", r"2\*"],
-        ["| 100 jobs/s, 2 ms away: median wait, ms (`asyncio` executor)", r"3\*"],
+        ["| 100 jobs/s after a quiet minute: wait at p99, ms (`asyncio` executor)", r"3\*"],
     ]
 
 
@@ -246,6 +248,60 @@ def test_a_loss_in_any_table_is_marked_and_the_worst_is_in_the_summary(ours, pee
     assert "▼ 770,000" in tables
     results.values[ours][name] = [theirs] * 2
     assert headlinereport.page(results).count("| ▼") == tables.count("| ▼") - 1
+
+
+def test_a_plain_run_has_a_backlog_of_each_peer_on_postgresql_also_in_batches():
+    peers = {one.environment for one in contenders.CONTENDERS if one.place == "postgresql"}
+    backlogs = [one for one in headline.PLAN if one.place == "postgresql" and one.measures & {"noop", "backlog"}]
+    assert {one.environment for one in backlogs if "BENCH_BATCH" not in one.variables} == peers
+    batching = {one.environment for one in backlogs if "BENCH_BATCH" in one.variables}
+    assert peers - batching == {"callboard", "dbos", "procrastinate"}
+
+
+def test_the_summary_names_the_batch_size_of_the_best_peer():
+    results = Results()
+    results.add("load-postgresql", {"backlog plain rate": 900})
+    for name, rate in (("pgqueuer", 100), ("pgqueuer-100", 600), ("pgqueuer-1000", 500)):
+        results.add(name, {"drain noop": rate})
+    assert r"| 600\* (PgQueuer with batches of 100) | ahead, 1.5 x |" in summary.table(results)
+    assert summary.without_backlog(results) == " The backlogs leave out oban-py and awa."
+
+
+@pytest.fixture
+def agent_of(monkeypatch):
+    """Make the pushing program of a peer that has these functions."""
+    monkeypatch.syspath_prepend(PEERS)
+    agent = runpy.run_path(str(PEERS / "agent.py"))["Agent"]
+    return lambda **functions: agent(SimpleNamespace(**functions))
+
+
+def steady_load(agent, jobs):
+    arguments = {"first": 0, "arrivals_s": [0.0] * jobs, "job_s": 0.0, "tenants": 0}
+    return asyncio.run(agent.carry_out("steady", arguments))
+
+
+def test_the_pusher_collects_garbage_before_a_load_and_keeps_no_finished_task(agent_of, monkeypatch):
+    events, tasks, alive = [], weakref.WeakSet(), []
+    monkeypatch.setattr(gc, "collect", lambda: events.append("collect"))
+
+    async def push_steady(_n, _job_s):
+        events.append("push")
+        tasks.add(asyncio.current_task())
+        alive.append(len(tasks))
+
+    agent = agent_of(push_steady=push_steady, is_idle=lambda: True)
+    steady_load(agent, 50)
+    asyncio.run(agent.carry_out("until_idle", {}))
+    assert events == ["collect", *["push"] * 50]
+    assert max(alive) < 5
+
+
+def test_a_failed_push_fails_a_steady_load_with_its_own_error(agent_of):
+    async def push_steady(_n, _job_s):
+        raise ValueError("the store is full")
+
+    with pytest.raises(ValueError, match="the store is full"):
+        steady_load(agent_of(push_steady=push_steady), 3)
 
 
 def test_an_open_snapshot_is_measured_only_by_its_name():
