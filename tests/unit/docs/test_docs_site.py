@@ -49,7 +49,7 @@ def test_llms_txt_links_to_every_page():
     assert linked <= site.collect(ROOT).keys()
 
 
-@pytest.mark.parametrize(("prefixes", "words_max"), [(("tutorial", "jobs/"), 8_000), ("", 67_500)])
+@pytest.mark.parametrize(("prefixes", "words_max"), [(("tutorial", "jobs/"), 8_000), ("", 67_200)])
 def test_the_manual_stays_short(prefixes, words_max):
     pages = [page for page in site.manual_pages(ROOT) if page.startswith(prefixes)]
     assert 0 < sum(len(site.read(ROOT / "docs" / page).split()) for page in pages) <= words_max
