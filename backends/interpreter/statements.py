@@ -165,7 +165,7 @@ def _waits_for(frames: list[FrameType]) -> tuple[str, Any] | None:
     """Return the driver and connection of the innermost frame that has one."""
     for frame in frames:
         package = module_of(frame).partition(".")[0]
-        for value in frame.f_locals.values():
+        for value in list(frame.f_locals.values()):  # those of a module that is being imported still change
             if (found := _connection_in(value)) is not None and (found[0] == package or found[0] in _WITHOUT_FRAMES):
                 return found
     return None
