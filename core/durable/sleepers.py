@@ -48,6 +48,8 @@ def due_ms_of(job: JobRecord) -> int | None:
     """Return a job's due time, or None if it waits for something other than time, or did so until it ended."""
     if is_asleep(job):
         return wakes_ms(job)
+    if job.list_name == ADMIT_LATER:
+        return job.position
     slept = job.history[-1] if job.history and job.history[-1].end == Event.SLEEP.value else None
     return None if slept and job.due_ms - slept.ended_ms >= _ENDLESS_MS else job.due_ms or None
 

@@ -6,6 +6,7 @@ import shlex
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.commands.retry_now import waits_to_retry
 from callboard.core.config import queue_flag
 from callboard.core.definitions.signature_compat import in_words
 from callboard.core.durable.sleepers import describe_asleep, describe_steps_asleep
@@ -295,7 +296,10 @@ def _waiting(job: JobRecord, context: WaitContext) -> Reason:
         if context.waiting.lacks_slot_in == job.queue and (paused := _paused(job, context)):
             return paused
         text = describe_wait(context.waiting, context.now_ms, hints=context.hints)
-    return _no_leader(job, context) or Reason(*text)
+    reason = Reason(*text)
+    if waits_to_retry(job):
+        reason = reason._replace(sentence=f"attempt {job.attempts} failed{_because(job)}; {reason.sentence}")
+    return _no_leader(job, context) or reason
 
 
 def _unroutable(job: JobRecord, context: WaitContext) -> Reason:

@@ -101,6 +101,7 @@ def with_delayed_keys(output):
     for line, answer in output.items():
         if line == "job key-later":
             answer["state"] = "delayed"
+            del answer["due_ms"]  # the release showed none
         elif line.startswith("jobs --state waiting"):
             answer[:] = [job for job in answer if job["id"] != "key-later"]
     return output

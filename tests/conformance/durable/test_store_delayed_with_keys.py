@@ -49,6 +49,17 @@ def test_a_job_has_the_state_under_which_it_is_listed_and_counted(days: Shown):
     assert [job.id for job in days.queue.jobs(state="delayed", tenant="acme")] == ["elsewhere", "sleeps", "tenant"]
 
 
+def test_a_delayed_job_has_its_due_time(days: Shown):
+    for job in map(days.queue.job, DELAYED):
+        assert job.due_at is not None, job.id
+        assert (job.due_at - job.pushed_at).total_seconds() >= DAY_S / 2
+    assert days.queue.job("behind").due_at is None
+
+
+def test_why_has_the_error_of_a_job_that_waits_for_its_retry(days: Shown):
+    assert days.why("retries").sentence.startswith("attempt 1 failed with ConnectionError")
+
+
 @pytest.mark.parametrize("limit", [1, 2, 100])
 def test_pages_have_each_job_once(days: Shown, limit: int):
     for state, ids in (JobState.DELAYED, DELAYED), (JobState.WAITING, WAITING):

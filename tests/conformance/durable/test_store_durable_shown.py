@@ -218,7 +218,7 @@ def test_a_wait_without_a_deadline_is_due_at_no_time(days: Shown, options):
     assert (due_ms_of(record), timeline(record)[-1].what) == (None, "sleep")
     assert days.queue.job(job_id).due_at is None
     assert "when it is woken" in days.page("job", id=job_id)
-    assert ">the event approved</td>" in days.page("jobs", q=f"state:{record.state.name.lower()}")
+    assert ">the event approved</td>" in days.page("jobs", q="state:delayed")
     days.rig.store.cancel(job_id)
     assert (days.why(job_id).code, due_ms_of(days.rig.record(job_id))) == ("cancelled", None)
     assert buttons(days.page("job", id=job_id)) == []
