@@ -21,7 +21,7 @@ from callboard.django.task_jobs import OPTIONS, Task, as_json, job_of, known_job
 from callboard.django.task_results import BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER, TaskResult, changed, result_from
 from callboard.django.transactions import DjangoTransaction, open_transaction
 from callboard.pushes.job_template import new_job_id
-from callboard.pushes.replayed import between_steps, record_repeatable
+from callboard.pushes.replayed import Renamed, between_steps, record_repeatable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -215,7 +215,8 @@ class TaskBackend(BaseTaskBackend):
 
 def _what_is_enqueued(result: Any) -> object:
     """Return what makes a call the same as one of an earlier run of the calling job."""
-    return [result.task.module_path, result.task.queue_name, result.args, result.kwargs]
+    name, aliases = result.task.module_path, getattr(result.task, "aliases", None)
+    return [Renamed(name, aliases) if aliases else name, result.task.queue_name, result.args, result.kwargs]
 
 
 def _transaction() -> DjangoTransaction | None:

@@ -173,7 +173,8 @@ def job_of(task: Any) -> type[TaskJob]:
 
 
 def known_job(name: str) -> type[TaskJob] | None:
-    """Return a task's job class by name. An unknown name imports each app's `tasks` module, and nothing else."""
+    """Return a task's job class by name or alias. An unknown one imports each app's `tasks` module, and no other."""
     if name not in _made and registry.find(name) is None:
         autodiscover_modules("tasks")
-    return _made.get(name)
+    definition = registry.find(name)
+    return _made.get(name if definition is None else definition.name)

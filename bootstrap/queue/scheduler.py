@@ -8,14 +8,17 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from callboard.backends.forks import ProcessLock
 from callboard.core.checks import did_you_mean, name_of
+from callboard.core.definitions.ownership import without_version
 from callboard.core.errors import InvalidArgument, InvalidSchedule, UnknownOption
 from callboard.core.events import LEVELS
 from callboard.core.registry import registry
 from callboard.core.scheduling.cron import parse
+from callboard.core.scheduling.cron_pauses import former_names
 from callboard.core.scheduling.cron_reads import declared_schedules, read_schedules
 from callboard.core.scheduling.job_cron import entry_name, timing_of
 from callboard.core.scheduling.schedule import DEFAULT_MISSED, job_name
 from callboard.core.scheduling.stored_cron import remove_schedule, save_schedule
+from callboard.core.storage.ids import FLOW_NAME
 from callboard.pushes.cron_entries import is_other_call, sync_entries, with_name, with_timing
 from callboard.queue.schedules import ScheduleEntry, unnamed_row
 from callboard.queue.unnamed_store import check_push
@@ -89,6 +92,7 @@ class Scheduler:
         self._unsaved: set[str] = set()  # names of added entries that are not stored yet
         self._auto_named: dict[str, tuple[str, tuple[NewJob, ...]]] = {}  # each one's time zone and jobs
         self._prefixes: set[str] = set()  # of the generated entry names
+        self._renamed: dict[str, str] = {}  # the current name of each alias in such a name
 
     def add(
         self,
@@ -189,7 +193,7 @@ class Scheduler:
                 if theirs.program != program:
                     self._check_replaced(theirs)
             rows = [row._replace(program=program) for row in self._added.values()]
-            gone = sync_entries(store, program, rows, stored)
+            gone = sync_entries(store, program, rows, stored, renamed=self._renamed)
             self._unsaved.clear()
             self._started = True
         for row in rows:
@@ -251,7 +255,9 @@ class Scheduler:
             name = entry_name(plain, cron)
         except InvalidArgument as error:
             raise InvalidSchedule(f"job {shown!r} at {cron!r} needs a name of its own: give name=...") from error
-        self._prefixes.add(f"{plain}@")
+        aliases = {without_version(alias) for alias in row.job.aliases if row.job.name != FLOW_NAME} - {plain}
+        self._renamed |= dict.fromkeys(aliases, plain)
+        self._prefixes.update(f"{one}@" for one in (plain, *aliases))
         if self._auto_named.setdefault(name, added) != added:
             raise InvalidSchedule(
                 f"job {shown!r} is scheduled at {cron!r} already, with other arguments or "
@@ -270,9 +276,22 @@ class Scheduler:
             )
 
     def _put(self, name: str) -> None:
-        save_schedule(self.queue.store, self._added[name], self._check_replaced)
+        store, row = self.queue.store, self._added[name]
+        if former := self._former_entries(row):
+            stored = {one.name: one for one in read_schedules(store, [name, *former])}
+            if name in stored:
+                self._check_replaced(stored[name])
+            sync_entries(store, "", [row], stored, lambda one: one.name in former, self._renamed)
+        else:
+            save_schedule(store, row, self._check_replaced)
         self._unsaved.discard(name)
-        self._log_written(self._added[name])
+        self._log_written(row)
+
+    def _former_entries(self, row: ScheduleRow) -> set[str]:
+        """Return the entries that `start` has stored for the same call and time, before its job was renamed."""
+        names = former_names(row.name, self._renamed) if row.name in self._auto_named else ()
+        stored = read_schedules(self.queue.store, names) if names else ()
+        return {one.name for one in stored if not one.program and not is_other_call(one, row)}
 
     def _check_setup(self) -> None:
         """Warn once if no node runs, and once if leftover entries fire this program's jobs at other times."""

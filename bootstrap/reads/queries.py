@@ -11,6 +11,7 @@ from callboard.core.durable.published import last_publisher, read_value, value_n
 from callboard.core.errors import NotFound, StoreUnavailable
 from callboard.core.kv.kinds import INBOX
 from callboard.core.kv.values import InList
+from callboard.core.leader.stored_holds import read_holds
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.storage.ids import FLOW_NAME
@@ -72,7 +73,7 @@ class Query:
         """Read the value from a later reader, which may have taken the message that was posted to this one."""
         publisher = last_publisher(self._store, inbox_id, self._name)
         later = None if publisher is None else self._store.job(publisher)
-        return later is not None and _succeeds(later, ended) and self._read(later.id)
+        return later is not None and _succeeds(self._store, later, ended) and self._read(later.id)
 
     def _may_come_later(self, inbox_id: str, ended: JobRecord) -> bool:
         """Return True if a later reader is live or will start."""
@@ -88,10 +89,15 @@ class Query:
         return state in LIVE or inbox.continues(state)
 
 
-def _succeeds(later: JobRecord, ended: JobRecord) -> bool:
+def _succeeds(store: JobStore, later: JobRecord, ended: JobRecord) -> bool:
     """Return True for a later reader of the same function and tenant, which are what a token is limited to."""
     return (
         (later.pushed_ms, later.token or (0, 0)) > (ended.pushed_ms, ended.token or (0, 0))
-        and later.name.partition("@")[0] == ended.name.partition("@")[0]
         and tenant_and_keys(later.key_spec)[0] == tenant_and_keys(ended.key_spec)[0]
+        and _is_same_function(store, later.name.partition("@")[0], ended.name.partition("@")[0])
     )
+
+
+def _is_same_function(store: JobStore, name: str, other: str) -> bool:
+    """Return True for equal names, and for two that the nodes know as those of one renamed job."""
+    return name == other or read_holds(store).covers(name, other)

@@ -60,6 +60,12 @@ def inherited_pauses(
     )
 
 
+def former_names(entry_name: str, renamed: Mapping[str, str]) -> list[str]:
+    """Return what a generated name was under each alias of its job. `renamed` has the current name of each alias."""
+    job = _job_in(entry_name)
+    return [alias + entry_name.removeprefix(job) for alias, current in renamed.items() if current == job]
+
+
 def _job_in(entry_name: str) -> str:
     """Return the job in a generated name. A name that a program has chosen gives an empty string."""
     return found[1] if (found := _GENERATED.fullmatch(entry_name)) else ""

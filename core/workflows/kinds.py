@@ -29,4 +29,4 @@ def is_same_kind(store: JobStore, pushed: Sequence[NewJob], stored: JobRecord) -
         return len(names) == 1 or None in names
     first_id = next((step.job_id(stored.id, 0) for step in steps if step.jobs), None)
     first = None if first_id is None else store.job(first_id)
-    return first is None or len(pushed) == 1 or is_same_job(first.name, pushed[1].name)
+    return first is None or len(pushed) == 1 or is_same_job(pushed[1].name, first.name, pushed[1].aliases)

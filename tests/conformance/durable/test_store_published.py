@@ -12,6 +12,7 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard.core.durable.published import newest_values
 from callboard.core.kv.kinds import DATA
+from callboard.core.leader.stored_holds import store_aliases
 from callboard.queue import Queue
 from callboard.reads import results
 from callboard.reads.queries import Query
@@ -137,6 +138,23 @@ def test_a_reply_comes_from_the_later_reader_that_took_the_request(engine):
     assert asyncio.run(queue.aquery(first, "stop", 0)) == last
     with pytest.raises(callboard.NotFound):
         queue.query(last, "a", 0)  # an earlier reader's reply is to an earlier request
+
+
+@callboard.job(name="published.clerk", serial="desk")
+def clerk():
+    job = callboard.current_job()
+    job.publish(job.take("request"), "from the clerk")
+
+
+def test_a_reply_comes_from_a_later_reader_of_another_name_only_after_a_rename(engine):
+    first = engine.queue.post(reader.bind(), "stop")
+    engine.work()
+    engine.queue.post(clerk.bind(), "a")
+    engine.work()
+    with pytest.raises(callboard.NotFound):
+        engine.queue.query(first, "a", 0)
+    store_aliases(engine.rig.store, {"published.reader": "published.clerk"})
+    assert engine.queue.query(first, "a", 0) == "from the clerk"
 
 
 def test_a_repeated_post_gets_the_first_reply_after_its_reader_has_continued(engine):

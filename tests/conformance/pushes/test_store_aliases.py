@@ -14,7 +14,7 @@ from callboard.core.registry import Registry
 from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.scheduling.current_options import with_current_options
 from callboard.core.scheduling.replace import live_holders
-from callboard.core.scheduling.stored_cron import set_schedule_paused
+from callboard.core.scheduling.stored_cron import put_schedule, remove_schedule, set_schedule_paused
 from callboard.queue import Queue
 from callboard.runtime.declarations import store_declarations
 
@@ -79,6 +79,11 @@ def test_a_workflow_without_a_name_keeps_its_key(queue):
     assert queue.push(callboard.chain(call(old)), unique="k") == queue.push(callboard.chain(call(new)), unique="k")
 
 
+def test_a_workflow_without_a_name_keeps_its_id(queue):
+    old, new = defined("run_sync"), defined("sync", aliases=["run_sync"])
+    assert queue.push(callboard.chain(call(old)), id="one") == queue.push(callboard.chain(call(new)), id="one")
+
+
 @pytest.mark.parametrize("follows_code", [True, False])
 def test_a_stored_entry_shares_the_renamed_jobs_key(rig, queue, *, follows_code: bool):
     start(rig, OLD)
@@ -95,3 +100,36 @@ def test_a_declared_entry_keeps_its_pause(rig):
     set_schedule_paused(rig.store, "run_sync@daily", paused=True)
     start(rig, defined("sync", cron="@daily", aliases=["run_sync"]))
     assert [(row.name, row.paused) for row in read_schedules(rig.store)] == [("sync@daily", True)]
+
+
+def test_a_tick_that_is_due_at_the_rename_fires(rig, queue):
+    start(rig, defined("run_sync", cron="@daily"))
+    (row,) = read_schedules(rig.store)
+    remove_schedule(rig.store, row.name)
+    put_schedule(rig.store, row._replace(last_tick_ms=row.last_tick_ms - 86_400_000))
+    start(rig, defined("sync", cron="@daily", aliases=["run_sync"]))
+    assert [job.name for job in queue.jobs()] == ["run_sync"]
+
+
+def schedule(queue, job, store_all, cron: str = "@daily") -> None:
+    scheduler = callboard.Scheduler(queue)
+    scheduler.add(job, cron)
+    store_all(scheduler)
+
+
+@pytest.mark.parametrize("store_all", [callboard.Scheduler.start, lambda one: one.sync("shop")], ids=["start", "sync"])
+@pytest.mark.parametrize("paused", [False, True])
+def test_a_schedulers_entry_is_replaced_and_keeps_its_pause(rig, queue, store_all, *, paused: bool):
+    schedule(queue, call(OLD), store_all)
+    set_schedule_paused(rig.store, "run_sync@daily", paused=paused)
+    schedule(queue, call(NEW), store_all)
+    assert [(row.name, row.paused) for row in read_schedules(rig.store)] == [("sync@daily", paused)]
+
+
+def test_start_leaves_an_alias_entry_of_another_call_or_time_and_warns(rig, queue, caplog):
+    schedule(queue, call(OLD, "bolt"), callboard.Scheduler.start)
+    schedule(queue, call(OLD), callboard.Scheduler.start, "@hourly")
+    caplog.clear()
+    schedule(queue, call(NEW), callboard.Scheduler.start)
+    assert [row.name for row in read_schedules(rig.store)] == ["run_sync@daily", "run_sync@hourly", "sync@daily"]
+    assert "schedule run_sync@hourly fires job run_sync too" in caplog.text

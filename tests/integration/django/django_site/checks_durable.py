@@ -8,6 +8,8 @@ from shelf.models import Book
 
 import callboard
 from callboard import testing
+from callboard.core.registry import registry
+from callboard.django import task_api, task_jobs
 
 RUNS = []
 
@@ -82,3 +84,36 @@ class StepsAndAtomic(TestCase):
         writes_beside_atomic.push()
         testing.drain(self.queue, delayed=True).assert_no_failures()
         self.assertEqual(dict(Book.objects.values_list("title", "state")), {"Emma": "new", "Persuasion": "2"})
+
+
+RELEASE = {}
+
+
+def ship(order: int):
+    return order
+
+
+def dispatch(order: int):
+    return order
+
+
+@callboard.job
+def enqueues_before_a_deploy():
+    result = RELEASE["task"].enqueue(7)
+    callboard.current_job().receive("deployed")
+    return result.id
+
+
+class RenamedTask(TestCase):
+    def test_it_is_not_enqueued_again_and_keeps_its_results(self):
+        queue = self.enterContext(testing.as_default(testing.memory_queue()))
+        RELEASE["task"] = old = task_api.base.task(ship)
+        job_id = enqueues_before_a_deploy.push()
+        testing.drain(queue).assert_no_failures()
+        (shipped,) = queue.jobs(name=old.module_path)
+        del registry._jobs[old.module_path], task_jobs._made[old.module_path]  # the new release lacks it
+        RELEASE["task"] = new = task_api.base.task(aliases=[old.module_path])(dispatch)
+        self.assertEqual(new.get_result(shipped.id).return_value, 7)
+        queue.send(job_id, "deployed")
+        testing.drain(queue).assert_no_failures()
+        self.assertEqual(queue.result(job_id, 0), shipped.id)
