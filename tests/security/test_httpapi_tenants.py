@@ -346,7 +346,7 @@ def test_a_token_replaces_only_the_jobs_of_its_tenant(http, queue, pattern, job)
     for shop, item in [("a", "b-1"), ("a-b", "1"), ("b", "b-1"), ("b", "b-1")]:
         assert push(http, shop, item, job).status_code == 201
         testing.drain(queue)
-    assert [one.state for one in queue.jobs(name="http.job")] == ["waiting", "cancelled", "waiting", "waiting"]
+    assert [one.state for one in queue.jobs(name="http.job")] == ["delayed", "cancelled", "delayed", "delayed"]
 
 
 def test_a_token_does_not_replace_another_tenant_that_the_application_gave_its_key(http, queue):

@@ -201,5 +201,6 @@ def test_people_answer_in_the_dashboard_by_a_link_and_by_a_command(tmp_path, tmp
 @pytest.mark.ci
 def test_jobs_page_counts_a_sleeper_with_a_key_only_where_it_is_listed(lab):
     site = site_of(lab)
-    assert "2 jobs match." in site.page("jobs", q="state:waiting")
-    assert "No job matches." in site.page("jobs", q="state:delayed")
+    for state, job_id in ("delayed", "large"), ("waiting", "next"):
+        page = site.page("jobs", q=f"state:{state}")
+        assert ("1 job matches." in page, f"id={job_id}" in page) == (True, True)
