@@ -104,6 +104,9 @@ def subscription() -> None:
         current_job().continue_as_new()
 
 
+NEWEST = callboard.Unique("newest", replace=True, shared=True)
+
+
 def push_before_node() -> None:
     queue = callboard.connect()
     for function in (broken, killed, streamer, parent, cart):
@@ -122,7 +125,7 @@ def push_before_node() -> None:
     for item in ("tea", "milk"):
         queue.post("cart", item, id=item)
     queue.post(subscription.bind(), "silver")
-    queue.push(cart.bind(), id="replaced", unique=callboard.Unique("newest", replace=True))
+    queue.push(cart.bind(), id="replaced", unique=NEWEST)
 
 
 def push_after_node() -> None:
@@ -140,4 +143,4 @@ def push_after_tour() -> None:
     queue = callboard.connect()
     for item in ("milk", "cake"):  # the first is a repeat
         queue.post("cart", item, id=item)
-    queue.push(plain.bind("newest"), unique=callboard.Unique("newest", replace=True))
+    queue.push(plain.bind("newest"), unique=NEWEST)

@@ -80,7 +80,7 @@ def leave_in_mid_flight(place):
             busy - {"sleeper"} == {"killed"}
             and states["sleeper"] != "running"
             and all(states[job_id] == "delayed" for job_id in ASLEEP)
-            and sorted(states[one] for one in states if one.startswith(READER)) == ["completed", "waiting"]
+            and sorted(states[one] for one in states if one.startswith(READER)) == ["completed", "delayed"]
         )
 
     shutil.copy(Path(__file__).with_name("copy_app.py"), place.folder)
