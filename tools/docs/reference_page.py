@@ -322,6 +322,7 @@ further fields follow the colon.
 Events of level `info` summarise batches. Events of level `debug` are about single jobs. They are written only while
 somebody follows them (`callboard events --follow`), or if the node's log level is `debug`. A log of level `info`
 also has up to 100 retries a second and, as text, up to 20 ends of single jobs a second.
+`cancel --all` logs no `order.given` for jobs that wait in the store, and `callboard changes` counts them.
 
 | event | level | meaning, and further fields |
 |---|---|---|
