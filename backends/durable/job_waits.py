@@ -54,6 +54,7 @@ class JobWaits:
         self._prefetched = self._polls_children = False
         self._first_calls: dict[str, DurableCall] = {}
         self._stored_count: int | None = None  # the number of stored AWAITS entries; None until this run has checked
+        self._replaced_ms = 0  # the store's time when this run last replaced them
 
     def check_kind(self, primitive: Primitive, call: DurableCall) -> None:
         """Refuse a call that would get the outcome of another kind of call. Warn if it only has that one's name."""
@@ -244,7 +245,10 @@ class JobWaits:
             self._store_awaited(awaited)
             for wait in waits:
                 wait.register()
-            self.poll(waits)
+            if all(one.what is WaitKind.TIME for one in awaited):  # the write has told the time, and nothing can arrive
+                self.seen.now_ms = max(self.seen.now_ms, self._replaced_ms)
+            else:
+                self.poll(waits)
 
     def fall_asleep(self, awaited: Sequence[Awaited]) -> Sleeping:
         """Have the run end as a sleep, until the nearest deadline."""
@@ -261,9 +265,12 @@ class JobWaits:
     @property
     def has_awaited(self) -> bool:
         """True if the store may have entries of an earlier sleep, which would wake the job needlessly."""
-        if self._stored_count is None:
-            return bool(self._history.awaits_version or self._history.awaited.has())
-        return self._stored_count != 0
+        if self._stored_count is not None:
+            return self._stored_count != 0
+        if self._history.awaited.has():  # some sleep has had several entries
+            return True
+        entry = self._history.first_awaits
+        return entry is not None and not events.is_spent_timer(events.awaited_in(entry), self._history.read_ms)
 
     def _store_awaited(self, awaited: Sequence[Awaited]) -> None:
         if not self._replace(awaited):
@@ -296,7 +303,7 @@ class JobWaits:
                 ]
             )
             if written.done[0]:
-                self._stored_count = len(awaited)
+                self._stored_count, self._replaced_ms = len(awaited), written.now_ms
                 self._history.awaits_version = written.version if any(written.done[1:2]) else ABSENT
                 return all(
                     done or one.mailbox_id != self._history.mailbox_ids[-1]

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.api.bodies import Failure, JobStatus, Progress, Times, Wait
 from callboard.api.problems import no_such_job
-from callboard.core.durable.events import all_awaited_by
+from callboard.core.durable.events import all_awaited_by, is_spent_timer
 from callboard.core.durable.primitives import WORDING
 from callboard.core.grants import Link
 from callboard.core.kv.values import LIST_NAME_MAX
@@ -69,11 +69,10 @@ def read_waits(store: JobStore, job_ids: Sequence[str]) -> dict[str, list[Wait]]
     found = {
         job_id: waits for part in in_parts(job_ids) for job_id, waits in all_awaited_by(store, part, _WAITS_MAX).items()
     }
-    return {
-        job_id: _waits(found[job_id])
-        for job_id, state in states_of(store, list(found)).items()
-        if state in (JobState.DELAYED, JobState.WAITING)
-    }
+    states = states_of(store, list(found))
+    waiting = [job_id for job_id, state in states.items() if state in (JobState.DELAYED, JobState.WAITING)]
+    now_ms = store.store_now_ms() if waiting else 0
+    return {job_id: _waits(found[job_id]) for job_id in waiting if not is_spent_timer(found[job_id][0], now_ms)}
 
 
 def _waits(awaited: Iterable[Awaited]) -> list[Wait]:

@@ -75,6 +75,50 @@ def test_a_sleep_ends_the_run_costs_no_attempt_and_repeats_no_step(days: Days):
     assert (days.result(job_id), DONE, days.rig.record(job_id).attempts) == ("rested", ["before", "after"], 1)
 
 
+@callboard.job(name="days.naps")
+def naps(times: int, *, fails: bool = False) -> None:
+    job = callboard.current_job()
+    for number in range(times):
+        job.step(f"step {number}", DONE.append, number)
+        job.sleep(f"nap {number}", 100)
+    if fails:
+        raise ValueError("after the naps")
+
+
+@pytest.mark.ci
+def test_a_step_and_a_sleep_take_two_reads_and_three_writes(days: Days, monkeypatch: pytest.MonkeyPatch):
+    job_id, store, calls = days.queue.push(naps.bind(2)), days.rig.store, []
+    days.work()
+    days.rig.clock.advance(100)
+    days.lead()
+    woken = days.take()
+
+    def counted(name: str):
+        method = getattr(store, name)
+        return lambda *args, **options: (calls.append(name), method(*args, **options))[1]
+
+    with monkeypatch.context() as patch:
+        for name in ("read_entries", "apply_changes"):
+            patch.setattr(store, name, counted(name))
+        outcome = days.execute(woken)
+    # The history and the clock; the step, the deadline and the wait.
+    assert (calls.count("read_entries"), calls.count("apply_changes")) == (2, 3), calls
+    days.finish(outcome)
+    assert events.awaited_by(store, [job_id])[job_id].name == "nap 1"
+    assert (days.work(99), days.work(1), days.result(job_id)) == (0, 1, None)
+
+
+def test_a_sleep_that_is_over_is_not_shown_and_goes_with_its_job(days: Days):
+    read_waits = pytest.importorskip("callboard.api.jobs").read_waits  # it needs the extra for the HTTP API
+    job_id = days.queue.push(naps.bind(1, fails=True), max_attempts=2, retry_after=500)
+    days.work()
+    assert [one.name for one in read_waits(days.rig.store, [job_id])[job_id]] == ["nap 0"]
+    days.work(100)
+    assert (days.rig.state(job_id), read_waits(days.rig.store, [job_id])) == (JobState.DELAYED, {})
+    assert days.rig.store.purge("q") == 1
+    assert AWAITS not in entries_left(days.rig)
+
+
 def test_instants_are_written_at_the_first_time(days: Days):
     job_id = days.queue.push(approve.bind(100))
     lost = days.take()

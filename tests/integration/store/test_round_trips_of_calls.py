@@ -10,6 +10,9 @@ from servers import shared
 from servers.proxy import Proxy, through
 
 import callboard
+from callboard.backends.durable.step_history import StepHistory
+from callboard.backends.store.sql.tx import Tx
+from callboard.core.records import Token
 
 pytestmark = pytest.mark.ci
 
@@ -56,3 +59,13 @@ def test_unique_keys_of_many_jobs_share_a_few(proxied):
     assert push("first") == push("first")
     free, held = trips(lambda: push("second")), trips(lambda: push("second"))
     assert max(free, held) <= JOBS * 0.05, (free, held)
+
+
+@pytest.mark.parametrize("proxied", ["postgresql"], indirect=True)
+def test_a_woken_job_reads_its_history_by_three_statements(proxied, monkeypatch):
+    queue, trips = proxied
+    StepHistory("job", Token(1, 1)).read(queue.store)
+    names, run = [], Tx.run
+    monkeypatch.setattr(Tx, "run", lambda tx, name, *values: (names.append(name), run(tx, name, *values))[1])
+    assert trips(lambda: StepHistory("job", Token(1, 1)).read(queue.store)) == 1
+    assert sorted(names) == ["kv.by_keys", "kv.in_wait_list", "kv.in_wait_list"]
