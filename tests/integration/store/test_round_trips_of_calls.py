@@ -69,3 +69,12 @@ def test_a_woken_job_reads_its_history_by_three_statements(proxied, monkeypatch)
     monkeypatch.setattr(Tx, "run", lambda tx, name, *values: (names.append(name), run(tx, name, *values))[1])
     assert trips(lambda: StepHistory("job", Token(1, 1)).read(queue.store)) == 1
     assert sorted(names) == ["kv.by_keys", "kv.in_wait_list", "kv.in_wait_list"]
+
+
+def test_a_page_of_jobs_takes_a_few_for_all_states(proxied):
+    queue, trips = proxied
+    queue.push_many([note.bind(n) for n in range(JOBS)])
+    first = queue.jobs()
+    queue.jobs(before=first.next)
+    assert trips(queue.jobs) <= 7
+    assert trips(lambda: queue.jobs(before=first.next)) <= 7
