@@ -9,7 +9,7 @@ It can't tell a start just after the commit from one before, and then pushes the
 | `follower` | `follower.` and a random id | the holder | write time | a `Follower` |
 | `data` | that id and a number | the holder | | one of the duplicate's jobs; encrypted if there is a payload key |
 
-An item of the change feed with the first entry's id tells the leader.
+For each push, one item of the change feed tells the leader. It has the first entry's id.
 """
 
 from __future__ import annotations
@@ -98,13 +98,15 @@ def store_duplicates(
     seen = {
         job.id: job for part in in_parts(list(watched.values())) for job in store.startable_within(part, connection)
     }
+    puts: list[Put] = []
     for holder_id, own in duplicates.items():
         awaits_end = own[0].unique_until is UniqueUntil.DONE
         # A key that is held until the start was still held at the push, even if its job has started since.
         if (first := seen.get(watched[holder_id])) is not None and (_waits(first) or not awaits_end):
             taken_ms = (first.taken_ms or _NOT_TAKEN) if _waits(first) else _NOT_TAKEN
-            puts = _puts(PREFIX + new_id(), holder_id, Follower(first.id, taken_ms, len(own), awaits_end), own)
-            store.claim_within(puts, connection, topic="", feed_id=puts[0].id)
+            puts += _puts(PREFIX + new_id(), holder_id, Follower(first.id, taken_ms, len(own), awaits_end), own)
+    if puts:
+        store.claim_within(puts, connection, topic="", feed_id=puts[0].id)
 
 
 def _watched(holder_id: str, own: Sequence[NewJob]) -> str:

@@ -151,3 +151,19 @@ def test_a_duplicate_that_raises_leaves_the_transaction_usable_and_has_no_follow
 def test_a_bare_key_of_an_earlier_release_stops_its_own_job_in_a_transaction(days, caller):
     old = days.queue.push(publish.bind("old"), unique=Unique("price", shared=True))
     assert days.queue.push(publish.bind("new"), unique="price", connection=caller) == old
+
+
+@pytest.mark.ci
+def test_the_duplicates_of_one_push_share_a_write_and_follow_each_its_holder(days, caller, monkeypatch):
+    def push(change, **options):
+        return days.queue.push_many([publish.using(unique=key).bind(f"{change} {key}") for key in "abc"], **options)
+
+    store, writes = days.rig.store, []
+    claim = store.claim_within
+    monkeypatch.setattr(store, "claim_within", lambda puts, *more, **named: writes.append(claim(puts, *more, **named)))
+    holders = push("old")
+    assert (push("new", connection=caller), writes) == (holders, [True])
+    for _ in range(2):
+        days.finish(days.execute(days.take()))
+    caller.commit()
+    assert sorted(finish(days)) == ["new a", "new b", "old a", "old b", "old c"]
