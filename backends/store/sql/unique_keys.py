@@ -15,7 +15,7 @@ from .job_row import STOP, job_row
 from .new_jobs import unique_period_ms
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from callboard.core.records import NewJob
 
@@ -72,31 +72,39 @@ def _take(tx: Tx, claims: Sequence[Claim]) -> dict[str, str]:
 
 def _take_within(tx: Tx, claims: Sequence[Claim], seen: Mapping[str, str]) -> dict[str, str]:
     """Take keys in a caller's transaction, given the holders that were seen from outside."""
-    holders: dict[str, str] = {}
-    for claim in claims:
-        if claim.key in seen:  # touching the row would keep its holder from ending until the caller commits
-            holders[claim.key] = seen[claim.key]
-        elif not tx.run("producer.take_key_within", *claim).rowcount:
+    # Touching the row of a held key would keep its holder from ending until the caller commits.
+    holders = {claim.key: seen[claim.key] for claim in claims if claim.key in seen}
+    free = [claim for claim in claims if claim.key not in seen]
+    taken = _insert_within(tx, free) if free else set[str]()
+    for claim in free:
+        if claim.key not in taken:
             if (found := tx.run("producer.key_holder", claim.key).fetchone()) is None:
                 raise _released_meanwhile(claim)
             holders[claim.key] = str(found[0])
     return holders
 
 
+def _insert_within(tx: Tx, claims: Sequence[Claim]) -> set[str]:
+    """Return the keys that were inserted. A caller's connection sends one statement at a time."""
+    if tx.has("producer.take_keys_within"):
+        return {key for (key,) in tx.run("producer.take_keys_within", *map(tx.array, zip(*claims, strict=True)))}
+    return {claim.key for claim in claims if tx.run("producer.take_key_within", *claim).rowcount}
+
+
 def _released_meanwhile(claim: Claim) -> Clash:
     return Clash(f"the job that held the unique key of {claim.job_id} ended meanwhile; push again")
 
 
-def former_reads(tx: Tx, jobs: Iterable[NewJob]) -> list[Call]:
+def former_reads(array: Callable[[Sequence[object]], object], jobs: Iterable[NewJob]) -> list[Call]:
     """Return the reads of `former_holders`, so that they can share a round trip."""
     keys = sorted({key for job in jobs for key in former_keys(job.unique, job.aliases)})
-    return [("producer.holders_of", tx.array(keys))] if keys else []
+    return [("producer.holders_of", array(keys))] if keys else []
 
 
 def former_holders(tx: Tx, jobs: Sequence[NewJob]) -> dict[str, str]:
     """Return, by job id, the jobs of the same name that hold these jobs' keys in their former form. Locks nothing."""
     held: dict[str, tuple[str, str | None]] = {}
-    for call in former_reads(tx, jobs):
+    for call in former_reads(tx.array, jobs):
         for key, holder, until_ms, *columns in tx.run(*call).fetchall():
             row = job_row(columns)
             is_pruned = table_of(row) is None

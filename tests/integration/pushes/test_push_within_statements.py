@@ -155,6 +155,42 @@ def test_postgresql_takes_one_statement_with_expiry_eta_or_unique_key(url, calle
     assert expected[0] != []
 
 
+def prepared(caller):
+    return caller.execute("SELECT count(*) FROM pg_prepared_statements WHERE statement ~ 'callboard_[p]'").fetchone()[0]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("threshold", "is_pooled", "statements"), [(1, False, 1), (None, False, 0), (1, True, 0)])
+def test_postgresql_prepares_its_statement_as_the_caller_does(
+    store, caller, monkeypatch, threshold, is_pooled, statements
+):
+    monkeypatch.setattr(type(store), "is_behind_pooler", is_pooled)
+    caller.prepare_threshold = threshold
+    assert [store.push([job(name)], connection=caller).new for name in "abc"] == [1, 1, 1]
+    assert prepared(caller) == statements
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("threshold", [0, 1, 2])
+def test_postgresql_goes_on_after_a_failure_while_its_statement_is_prepared(store, caller, threshold):
+    caller.prepare_threshold = threshold
+    for name in "abc":  # each taken id with a free key is a unique violation
+        assert store.push([job(name, unique=name)], connection=caller).new == 1
+        assert store.push([job("first", unique="free")], connection=caller).new == 0
+        assert store.push([job("first", unique="free")], connection=caller).new == 0
+
+
+@pytest.mark.ci
+def test_postgresql_takes_many_keys_by_one_statement(url, caller, sent):
+    with closing(open_postgresql(url)) as store:
+        store.push([job("holder", unique="k0")])
+        store.push([job("mine", unique="k1")], connection=caller)
+        sent.clear()
+        receipt = store.push([job(f"j{n}", unique=f"k{n}") for n in range(600)], connection=caller)
+        assert (receipt.ids[:3], receipt.new) == (("holder", "mine", "j2"), 598)
+        assert len(sent) <= 600 * 0.06, sent
+
+
 def test_postgresql_takes_no_unique_key_for_a_taken_id(store, caller):
     assert store.push([job("first", unique="key")], connection=caller)[:2] == (("first",), 0)
     assert store.push([job("a", unique="key")], connection=caller)[:2] == (("a",), 1)

@@ -211,7 +211,8 @@ class PostgresqlProducer(DirectDispatchStore):
                 self._count_outside((job,))
             must_count = counts_first or self.is_behind_pooler
             name, values = push_within_call(job, self._push_target(job), must_count=must_count)
-            row = run_within(connection, self._database.name, self._dialect.statements[name], values)
+            statement = self._dialect.statements[name]
+            row = run_within(connection, self._database.name, statement, values, may_prepare=not self.is_behind_pooler)
             return None if row is None else PushedWithinRow(*row)
 
         found = attempt(counts_first=self._caller_was_serializable)

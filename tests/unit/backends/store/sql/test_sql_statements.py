@@ -55,6 +55,7 @@ SINGLE = {
     "producer.push_single_waiting",
     "producer.push_within",
     "producer.push_unique_within",
+    "producer.take_keys_within",
     "notifications.announce",
     "notifications.missed_arrivals",
     "producer.notify",
@@ -114,6 +115,7 @@ LACKS = {
     },
     "postgresql": {
         *RESERVATIONS,
+        "producer.take_key_within",
         "store.set_anchor",
         "store.claim",
         "leader.draw_numbers",
