@@ -61,13 +61,10 @@ class ProcessPool:
     def submit(self, ranges: Sequence[AssignedRange]) -> None:
         """See Executor. A single job for an idle worker process is written to its socket from the calling thread."""
         with self.lock:
-            if len(ranges) == 1 and (given := self.jobs.give_single(ranges[0], self._context.links)) is not None:
-                self._context.given(*given)
-            else:
-                self.jobs.accept(ranges, self.host.clock.boot_s())
-                self._context.place()
-                if self.jobs.extras_allowed and self.jobs.count_lost():
-                    self.host.io_loop.call(self.processes.tend)
+            self.jobs.accept(ranges, self.host.clock.boot_s())
+            self._context.place()
+            if self.jobs.extras_allowed and self.jobs.count_lost():
+                self.host.io_loop.call(self.processes.tend)
             has_outcomes = self.jobs.completed or self.jobs.others
         if has_outcomes:
             self.host.io_loop.call(self._context.deliver)

@@ -96,32 +96,6 @@ class PoolJobs:
         if self._turns and any(assigned.job.suspect for assigned in ranges):
             self._pending.sort_suspects(lambda job_id: self._turns[job_id].rank if job_id in self._turns else 0.0)
 
-    def give_single(self, assigned: AssignedRange, links: Sequence[ProcessLink]) -> tuple[ProcessLink, float] | None:
-        """Send a single plain job straight to an empty process if none is pending, bypassing `accept` and `place`.
-
-        Return that process and the job's time limit, or None if this fast path does not apply and nothing was done.
-        """
-        job, bodies = assigned
-        if (
-            len(bodies) > 1
-            or self.holding
-            or self._pending
-            or self._withheld
-            or self.announced
-            or job.careful
-            or job.error is not None
-            or len(job.body) > FRAME_MAX_BYTES
-        ):
-            return None
-        for link in links:
-            if not link.work.held and not link.work.kept and link.work.slots > 0 and link.accepts_jobs:
-                timeout_s = job.timeout_s or self.timeout_s
-                expected_s = self.expectations.of(job.name) or UNKNOWN
-                self._unfit(link.work.give([(assigned, expected_s, timeout_s)], self.timeout_s))
-                self.expectations.weigh(1, len(job.body))
-                return link, timeout_s
-        return None
-
     def place(self, links: Sequence[ProcessLink]) -> list[tuple[ProcessLink, float]]:
         """Send pending jobs to processes. Return each process that got some, with their shortest time limit.
 

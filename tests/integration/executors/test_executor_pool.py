@@ -381,7 +381,9 @@ def test_jobs_waiting_in_a_process_behind_a_cancelled_one_run_once(rig, latches,
 
 
 @pytest.mark.slow
-def test_single_job_goes_straight_to_an_idle_process(rig, monkeypatch):
+def test_the_submitting_thread_sends_a_single_job_to_an_idle_process(rig, monkeypatch):
     rig.run("nothing")  # a worker process is there
-    monkeypatch.setattr(rig.pool.jobs, "accept", lambda _: pytest.fail("it went the long way"))
+    senders, given = [], rig.pool._context.given
+    monkeypatch.setattr(rig.pool._context, "given", lambda *sent: (senders.append(threading.get_ident()), given(*sent)))
     assert rig.run("nothing").kind is EndKind.COMPLETED
+    assert senders == [threading.get_ident()]
