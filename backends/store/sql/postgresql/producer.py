@@ -40,7 +40,7 @@ from .single_push import (
     is_plain,
     is_refused,
     is_standalone,
-    push_call,
+    push_values,
     push_within_call,
     topic_of,
 )
@@ -132,8 +132,8 @@ class PostgresqlProducer(DirectDispatchStore):
 
     def _push_alone(self, job: NewJob) -> PushReceipt | None:
         """Store the job for the leader to assign, and learn whether the next one should try `_dispatch`."""
-        name, values = push_call(job, self._push_target(job))
-        rows, notified = self._write_jobs((self._dialect.statements[name], values), (job,))
+        call = self._dialect.statements["producer.push_single"], push_values(job, self._push_target(job))
+        rows, notified = self._write_jobs(call, (job,))
         if not rows:
             return None
         pushed = PushedRow(*rows[0])

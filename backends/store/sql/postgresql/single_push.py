@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class PushedRow(NamedTuple):
-    """The row of the SQL part `push_single`."""
+    """The row of `producer.push_single`."""
 
     live_jobs: int | None
     has_rule: bool
@@ -76,25 +76,18 @@ def topic_of(job: NewJob) -> str:
     return DUE_TOPIC if job.delay_s > 0 else "leader"
 
 
-def push_call(job: NewJob, target: PushTarget) -> tuple[str, tuple[object, ...]]:
-    """Return the name and the parameters of the cheapest statement for a job for which `is_plain` is true."""
-    row = cast("SingleRow", single_row(shared_of(job), target.aging_s))
-    if target.jobs_max is not None:
-        name = "producer.push_single"
-    elif row.state is JobState.READY:
-        name = "producer.push_single_ready"
-    else:
-        name = "producer.push_single_waiting"
-    return name, _push_values(job, row, target)
+def push_values(job: NewJob, target: PushTarget) -> tuple[object, ...]:
+    """Return the parameters of `producer.push_single` for a job for which `is_plain` is true."""
+    return _values_of(job, cast("SingleRow", single_row(shared_of(job), target.aging_s)), target)
 
 
 def push_within_call(job: NewJob, target: PushTarget, *, must_count: bool) -> tuple[str, tuple[object, ...]]:
-    """Return the same for a caller's transaction. `must_count` counts the queue's jobs even at SERIALIZABLE."""
+    """Return the name and parameters of a push in a caller's transaction. `must_count` counts even at SERIALIZABLE."""
     wait_list, position = pushed_spot(job, 0, target.aging_s)
     row = SingleRow(wait_list, position, pushed_due_ms(job, 0), state_in(wait_list), pack_options(options_of(job)))
     name = "producer.push_within" if job.unique is None else "producer.push_unique_within"
     return name, (
-        *_push_values(job, row, target),
+        *_values_of(job, row, target),
         int(must_count),
         int(bool(job.eta_ms) and has_eta(job)),
         pushed_expiry_ms(job, 0),
@@ -104,7 +97,7 @@ def push_within_call(job: NewJob, target: PushTarget, *, must_count: bool) -> tu
     )
 
 
-def _push_values(job: NewJob, row: SingleRow, target: PushTarget) -> tuple[object, ...]:
+def _values_of(job: NewJob, row: SingleRow, target: PushTarget) -> tuple[object, ...]:
     """Return the parameters of the SQL part `queue_for_single`."""
     is_ready = row.state is JobState.READY
     return (

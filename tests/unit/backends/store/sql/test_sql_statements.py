@@ -51,8 +51,6 @@ READ = {"dispatch.lock", "dispatch.room", "dispatch.assigned", "dispatch.last_as
 TURNS = {"node.turns"}
 SINGLE = {
     "producer.push_single",
-    "producer.push_single_ready",
-    "producer.push_single_waiting",
     "producer.push_within",
     "producer.push_unique_within",
     "producer.take_keys_within",
