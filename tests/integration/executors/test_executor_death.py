@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 
 import pytest
 from executor_kit import CLOCK, alive, lasting_hosts, lines, pids, running
@@ -146,6 +147,9 @@ def test_a_lost_job_is_given_an_empty_process_and_nothing_behind_it(rig, tmp_pat
         rig.run("usually_fast")
     go, started = tmp_path / "go", tmp_path / "started"
     rig.pool.resize(1)
+    has_shrunk = threading.Event()
+    rig.pool.host.io_loop.call(has_shrunk.set)  # after the call that `resize` has left there
+    assert has_shrunk.wait(10)
     (lost,) = rig.submit(rig.job("usually_fast", path=str(go), started=str(started), losses=1))
     rig.recorder.wait(lambda recorder: lost in recorder.reserved, "a worker process is kept for the lost job")
     rig.pool.admit([lost])
