@@ -16,6 +16,7 @@ APP = """
 import asyncio, multiprocessing, os, pathlib, shlex, subprocess, time
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 import callboard
+from callboard.backends.executors.stop_signal import has_sigterm
 
 
 def record(line):
@@ -180,7 +181,7 @@ def shell():
 
 def answer(name, error):
     record(name)
-    while not os.path.exists("answered"):
+    while not (os.path.exists("answered") and has_sigterm()):  # on a busy machine, the signal's handler runs late
         time.sleep(0.01)
     raise error
 
