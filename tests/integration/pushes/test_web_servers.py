@@ -79,6 +79,7 @@ def get(address):
         return json.load(reply)
 
 
+@pytest.mark.timeout(600)  # the first one may build uWSGI
 @pytest.mark.parametrize("server", SERVERS)
 @pytest.mark.parametrize("kind", STORES)
 def test_concurrent_requests_get_their_results(kind, server, tmp_path, capfd):
