@@ -2,23 +2,33 @@
 
 from __future__ import annotations
 
+import importlib
 import shutil
+import sys
 from pathlib import Path
 
 import old_version
 import pytest
-import side_app
 from side_cluster import DEADLINE_S, NEW, OLD, PROGRAMS, Cluster
 from upgradekit import becomes, reports, run_command
 
 import callboard
+from callboard.core.registry import registry
 
 pytestmark = pytest.mark.slow
 
 
+@pytest.fixture
+def side_app(monkeypatch):
+    """The nodes' app, apart from other tests' jobs of the same names."""
+    monkeypatch.setattr(registry, "_jobs", {})
+    yield importlib.import_module("side_app")
+    del sys.modules["side_app"]
+
+
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("kind", ["sqlite", "postgresql", "redis"])
-def test_the_last_release_finishes_the_jobs_that_were_held(source_of, empty_url):
+def test_the_last_release_finishes_the_jobs_that_were_held(source_of, empty_url, side_app):
     for program in PROGRAMS:
         shutil.copy(old_version.HERE / program, ".")
     Path("typo").touch()
