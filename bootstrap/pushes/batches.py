@@ -100,7 +100,8 @@ def reporting_written(
             error.add_note(note)
             raise
         ids = tuple(written)
-        if isinstance(error, PushOutcomeUnknown) and error.job_ids != ids[-len(error.job_ids) :]:  # else from a hook
+        # A hook or a check that fails after a write names jobs that are among the written ones.
+        if isinstance(error, PushOutcomeUnknown) and not set(ids).issuperset(error.job_ids):
             ids += error.job_ids
         unknown = PushOutcomeUnknown(
             f"{error.message}; the first {len(ids):,} jobs may have been pushed, with the ids in this error's job_ids",
