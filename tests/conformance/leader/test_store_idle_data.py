@@ -127,6 +127,7 @@ def test_ten_times_the_data_costs_at_most_half_as_many_statements_and_rows_more(
         return connection
 
     monkeypatch.setattr(sqlite3, "connect", counting)
+    monkeypatch.setattr(waits, "TIMED_MAX", 20)  # so that both sizes are beyond the sample of a health check
     cluster, costs = Cluster(rig.fresh()), {}
     set_key_limit(cluster.rig.store, "user:*", KeyLimit(None, 10, 30.0 * DAY_S))
     for units in (range(25), range(25, 250)):

@@ -155,6 +155,7 @@ def app_that_opens(folder, code, web):
 
 
 @pytest.mark.slow
+@pytest.mark.templates
 def test_an_app_with_all_known_libraries_is_forked(hosts):
     with hosts.running("process", 1) as rig:
         parent = decode_result(rig.run("importer").result)
