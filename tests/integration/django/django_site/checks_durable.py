@@ -80,6 +80,11 @@ class StepsAndAtomic(TestCase):
         self.assertEqual((job.state, job.attempts, Book.objects.count()), ("failed", 1, 0))
         self.assertIn("step 'shelve' writes within an atomic() block around it", job.error)
 
+    def test_the_block_of_a_view_is_not_that_of_its_inline_job(self):
+        with testing.inline(allow_failures=True) as queue, transaction.atomic():
+            job_ids = [writes_beside_atomic.push(), writes_within_atomic.push()]
+        self.assertEqual([queue.job(one).state for one in job_ids], ["completed", "failed"])
+
     def test_other_uses_of_atomic_work(self):
         writes_beside_atomic.push()
         testing.drain(self.queue, delayed=True).assert_no_failures()
