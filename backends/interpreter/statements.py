@@ -36,6 +36,8 @@ _FOLLOWED_S: Final = 30.0
 _POLL_S: Final = 0.25
 _POLLS_MIN: Final = 2
 """The minimum number of checks, because work queued for a thread pool is not in any thread yet."""
+_followed: Final[dict[Token, Leftovers]] = {}
+"""The interrupted jobs whose statements are still being cancelled."""
 
 
 def interruption_for(thread: int, waits: _Waits, kind: type[TimeLimitExceeded]) -> type[TimeLimitExceeded]:
@@ -65,6 +67,7 @@ def interrupt_statements(token: Token, leftovers: Leftovers, wait_s: float = 0) 
     raised = interruption_for(_thread.get_ident(), waits, TimeLimitExceeded)
     sent = _thread.allocate_lock()
     sent.acquire()
+    _followed[token] = leftovers
     # The caller may hold a `threading` lock.
     _thread.start_new_thread(_cancel_all, (token, waits, leftovers, sent.release))
     if waits:
@@ -92,8 +95,15 @@ def _cancel_all(token: Token, waits: _Waits, leftovers: Leftovers, sent: Callabl
             sent()
         time.sleep(_POLL_S)
         if time.monotonic() > end_s or (polls > _POLLS_MIN and not _threads_of(token)):
+            _followed.pop(token, None)
             return
         waits = _waits_of(token, helpers=True)
+
+
+def cancel_before_exit() -> None:
+    """Cancel the statements of interrupted jobs now, since the threads that would do so end with the process."""
+    for token, leftovers in _followed.copy().items():
+        cancel_statements(_waits_of(token, helpers=True), leftovers)
 
 
 def is_database_error(error: BaseException) -> bool:

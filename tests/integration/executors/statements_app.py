@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import sqlite3
+import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import psycopg
 import pymysql
@@ -13,6 +15,7 @@ from sqlalchemy.engine import make_url
 from sqlalchemy.orm import Session
 
 import callboard
+from callboard.backends.interpreter import statements
 
 LOCK = "UPDATE held SET number = 2"
 SLOW = {"postgresql": "SELECT pg_sleep(300)", "mariadb": "SELECT SLEEP(300)", "mysql": "SELECT SLEEP(300)"}
@@ -26,6 +29,18 @@ def connected(url):
     return pymysql.connect(
         host=at.host, port=at.port, user=at.username, password=at.password or "", database=at.database
     )
+
+
+def runs(url, mark):
+    """Return whether the server is still at the job's statement."""
+    listed = (
+        "SELECT query FROM pg_stat_activity WHERE state = 'active'"
+        if url.startswith("postgresql")
+        else "SELECT info FROM information_schema.processlist"
+    )
+    with closing(connected(url)) as connection, connection.cursor() as cursor:
+        cursor.execute(listed)
+        return any(mark in (text or "") for (text,) in cursor.fetchall())
 
 
 def _waits(url, mark):
@@ -78,6 +93,21 @@ async def in_a_thread_of_the_loop(url, mark):
     import asyncio  # noqa: PLC0415 - for this one alone
 
     return await asyncio.to_thread(_waits, url, mark)
+
+
+@callboard.job(max_attempts=1)
+async def begins_when_stopped(url, mark):
+    """Its thread begins a statement after the time limit, and no poll finds that before the process ends."""
+    import asyncio  # noqa: PLC0415 - as above
+
+    statements._POLL_S = 300
+    stopped = threading.Event()
+    try:
+        await asyncio.to_thread(lambda: stopped.wait() and _waits(url, mark))
+    finally:
+        stopped.set()
+        while not runs(url, mark):  # noqa: ASYNC110 - only the server knows
+            await asyncio.sleep(0.01)
 
 
 @callboard.job(max_attempts=1)

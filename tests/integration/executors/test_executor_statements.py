@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 import statements_app
-from executor_kit import lasting_hosts, running
+from executor_kit import CLOCK, lasting_hosts, running
 from kit import eventually
 from servers import shared
+from statements_app import runs
 
 from callboard.core.execution.result import decode_result
 from callboard.core.execution.runs import EndKind
@@ -36,18 +37,6 @@ def url(request):
         yield made
 
 
-def runs(url, mark):
-    """Return whether the server is still at the job's statement."""
-    listed = (
-        "SELECT query FROM pg_stat_activity WHERE state = 'active'"
-        if url.startswith("postgresql")
-        else "SELECT info FROM information_schema.processlist"
-    )
-    with closing(statements_app.connected(url)) as connection, connection.cursor() as cursor:
-        cursor.execute(listed)
-        return any(mark in (text or "") for (text,) in cursor.fetchall())
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("job", ["with_driver", "with_session", "in_a_thread", "in_a_thread_of_the_loop"])
@@ -60,6 +49,14 @@ def test_a_statement_ends_with_its_job(hosts, kind, job, url):
         eventually(lambda: not runs(url, f"{job} in {kind}"), 30, "the statement has ended")
         with closing(statements_app.connected(url)) as connection:
             connection.cursor().execute(statements_app.LOCK)  # which waits for whoever holds the row
+
+
+def test_a_process_that_ends_cancels_the_statements_of_its_stopped_jobs(hosts, database):
+    with hosts.running("asyncio", 1) as rig:
+        token = rig.start("begins_when_stopped", url=database, mark="begun late", timeout_s=TIMEOUT_S)
+        assert rig.end(token).kind == EndKind.TIMED_OUT
+        rig.pool.stop(CLOCK.boot_s() + 30)
+    eventually(lambda: not runs(database, "begun late"), 30, "the statement has ended")
 
 
 @pytest.mark.parametrize("kind", KINDS)
