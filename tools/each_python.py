@@ -14,7 +14,7 @@ from pathlib import Path
 from servers.condaforge import conda
 from servers.packages import Missing
 
-VERSIONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
+VERSIONS = ("3.14", "3.15")
 FOLDERS = (
     "tests/unit/backends/durable",
     "tests/unit/backends/executors",

@@ -1,4 +1,4 @@
-"""Django for tests: of this environment, with the package django-tasks, and Django 6 in one of its own."""
+"""Django for tests: the latest in this environment, and 5.2 with the package django-tasks in one of its own."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import pytest
 from kit import ROOT
 from servers.packages import cache
 
@@ -22,38 +21,32 @@ if TYPE_CHECKING:
 
 DJANGOS = ("5.2", "6")
 SITE = ROOT / "tests/integration/django/django_site"
-_OLDEST = (3, 12)  # that Django 6 runs on
 _INSTALL_S = 300.0
 _STOP_S = 60.0
 
 
 def python_of(django: str) -> str:
-    """The interpreter of the environment that has this Django and callboard. Skips where there can be none."""
-    if django != "6":
-        return sys.executable
-    base = next(_newer(), None)
-    if base is None:
-        pytest.skip(f"Django 6 needs Python {'.'.join(map(str, _OLDEST))} or later, and this machine has none")
-    return python_with("django", base)
+    """The interpreter of the environment that has this Django and callboard."""
+    return python_with("django") if django == "5.2" else sys.executable
 
 
-def python_with(lock: str, base: str = sys.executable) -> str:
+def python_with(lock: str) -> str:
     """The interpreter of an environment that has what callboard needs, and requirements/LOCK.txt."""
     locks = [ROOT / "requirements" / f"{name}.txt" for name in ("base", lock)]
-    key = hashlib.sha256(repr(base).encode() + b"".join(path.read_bytes() for path in locks)).hexdigest()[:12]
+    key = hashlib.sha256(repr(sys.executable).encode() + b"".join(path.read_bytes() for path in locks)).hexdigest()[:12]
     home = cache().parent / lock / key
     home.parent.mkdir(parents=True, exist_ok=True)
     with (home.parent / "lock").open("w") as turn:
         fcntl.flock(turn, fcntl.LOCK_EX)
         if not (home / "whole").exists():
-            _install(base, home, locks)
+            _install(home, locks)
     return str(home / "bin" / "python")
 
 
-def _install(base: str, home: Path, locks: list[Path]) -> None:
+def _install(home: Path, locks: list[Path]) -> None:
     shutil.rmtree(home, ignore_errors=True)
     python = str(home / "bin" / "python")
-    _run(base, "-m", "venv", str(home))
+    _run(sys.executable, "-m", "venv", str(home))
     pins = [part for lock in locks for part in ("-r", str(lock))]
     _run(
         python,
@@ -68,20 +61,6 @@ def _install(base: str, home: Path, locks: list[Path]) -> None:
         *pins,
     )
     (home / "whole").touch()
-
-
-def _newer() -> Iterator[str]:
-    """Interpreters that are new enough: this one's own, those on PATH, and pyenv's."""
-    on_path = filter(None, map(shutil.which, ("python3.12", "python3.13", "python3.14")))
-    of_pyenv = sorted(map(str, Path.home().glob(".pyenv/versions/3.*/bin/python")))
-    for candidate in (sys.executable, *on_path, *of_pyenv):
-        done = subprocess.run(
-            [candidate, "-c", f"import ssl, sqlite3, sys; sys.exit(sys.version_info < {_OLDEST})"],
-            capture_output=True,
-            check=False,
-        )  # a program may stand for one that is not installed
-        if done.returncode == 0:
-            yield candidate
 
 
 def _run(*command: str) -> None:

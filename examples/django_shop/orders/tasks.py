@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from django.db import transaction
-from django_tasks import task  # with Django 6: from django.tasks import task
+from django.tasks import task  # with Django 5.2: from django_tasks import task
 
 from orders.models import Order
 
