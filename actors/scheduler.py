@@ -99,7 +99,7 @@ class Scheduler(Leadership):
         try:
             wait_s = run_tasks(self, ("Scheduler", PollDue))
             self._store_away = False
-        except (Fenced, StoreError):
+        except Fenced, StoreError:
             self._epoch = None  # the Dispatcher meets the same refusal and reports it; StepDown follows
         except Unavailable as error:
             if not self._store_away:

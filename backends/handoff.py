@@ -11,7 +11,7 @@ import threading
 import time
 from contextlib import suppress
 from contextvars import Context
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
 from callboard.backends.forks import notice_fork, renew_in_children
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 
     from callboard.core.ports import JobStore
 
-T = TypeVar("T")
 IDLE_S: Final = 0.5
 _INTERRUPT_S: Final = 0.25
 """The longest single wait. A time limit can be raised in a thread only between waits."""
@@ -121,7 +120,7 @@ class OnDemandThread:
                 self._running.release()
 
 
-class PerStore(Generic[T]):
+class PerStore[T]:
     """One object for each store, which it must not keep alive. A forked child gets new ones."""
 
     def __init__(self, create: Callable[[JobStore], T]) -> None:

@@ -8,14 +8,11 @@ from __future__ import annotations
 
 import queue  # not its names: gevent may replace SimpleQueue after this import
 from contextlib import suppress
-from typing import Generic, TypeVar
 
 from callboard.backends.greenlets import yield_until
 
-C = TypeVar("C")
 
-
-class Loan(Generic[C]):
+class Loan[C]:
     """A claim on a pooled connection. The borrower creates it first, so no interrupt can lose what the pool puts in."""
 
     connection: C | None = None

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import re
 import time
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.backends.forks import ProcessLock, notice_fork
 from callboard.core.definitions.retry import next_pause_s
@@ -19,7 +19,6 @@ from callboard.core.errors import QueueError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-T = TypeVar("T")
 _HEAD: Final = re.compile(r"([^/]*//)(?:([^/@]*)@)?([^/?#]*)")
 """Matches an address's scheme, credentials and hosts."""
 _REST_MIN_S: Final = 0.5
@@ -94,7 +93,7 @@ class Login:
         self._until_s = 0.0
         self._warned = ""
 
-    def connect(self, make: Callable[[], T]) -> T:
+    def connect[T](self, make: Callable[[], T]) -> T:
         """Connect with the current `address`. If that fails and the file has new credentials, try once more.
 
         During the backoff after a refusal, the same error is raised again without contacting the server.

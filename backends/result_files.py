@@ -51,7 +51,7 @@ def _file(name: str) -> str:
 def _translated_errors(what: str) -> Generator[None]:
     try:
         yield
-    except (TimeLimitExceeded, InvalidArgument):
+    except TimeLimitExceeded, InvalidArgument:
         raise
     except Exception as error:  # each file system of fsspec has errors of its own
         raise Unavailable(

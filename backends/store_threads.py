@@ -16,7 +16,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.handoff import PerStore
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-T = TypeVar("T")
 FEW: Final = 8
 """The normal number of threads, equal to a store's number of connections."""
 FOR_PUSHES: Final = 32
@@ -100,7 +99,7 @@ class StoreThreads:
         """Replace the parent's pools in a forked child."""
         self._begin()
 
-    async def run(self, operation: Callable[[], T]) -> T:
+    async def run[T](self, operation: Callable[[], T]) -> T:
         """Call a function in a thread with the caller's context variables, and return or raise its outcome.
 
         A call cancelled while queued never runs. One that has started continues.
@@ -121,7 +120,7 @@ class StoreThreads:
         outcome: T = await asyncio.wrap_future(call.outcome)
         return outcome
 
-    async def run_unqueued(self, operation: Callable[[], T]) -> T:
+    async def run_unqueued[T](self, operation: Callable[[], T]) -> T:
         """Do as `run` for a call within a caller's transaction, whose locks all the other threads may be waiting for.
 
         These threads are no more than the caller's connections.

@@ -30,7 +30,7 @@ async def _answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
         await asyncio.sleep(AFTER_S)
         writer.write(ANSWER)
         await writer.drain()
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         pass  # the caller was ended
     finally:
         writer.close()

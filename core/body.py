@@ -190,7 +190,7 @@ def _encode_new(
                 decode(data, array_max=_ELEMENTS_MAX)
         elif annotations is not None:
             annotations.remember(arguments)
-    except (Unserialisable, CodecError):
+    except Unserialisable, CodecError:
         check_plain(job, arguments, checked)
         packed = {**_packed(job, arguments, annotations), **more}
         data = encode(packed, what=what, packer=ZonedPacker(naive=True))
@@ -354,7 +354,7 @@ def plain_arguments(body: bytes) -> dict[str, Any] | None:
         return None
     try:  # msgpack bounds each length by the input's size, which is within all limits
         found: Any = unpackb(body[3:], timestamp=3, ext_hook=_no_extension)
-    except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException):
+    except ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException:
         return None  # read_body reports the error
     return found if type(found) is dict else None  # pyright: ignore[reportUnknownVariableType]  # by name
 

@@ -7,27 +7,24 @@ return, so a node trims them now and then.
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final, Generic, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Final, cast
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-P = ParamSpec("P")
-K = TypeVar("K")
-T = TypeVar("T")
 
 _ENTRIES_MAX: Final = 4_096
 _TRIMS: Final[list[Callable[[], None]]] = []
 
 
-def transient_cache(function: Callable[P, T]) -> Callable[P, T]:
+def transient_cache[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Cache a module-level function's latest results until `trim_caches`. A miss must be cheap."""
     cached = lru_cache(_ENTRIES_MAX)(function)
     _TRIMS.append(cached.cache_clear)
     return cast("Callable[P, T]", cached)
 
 
-class WorkingSet(Generic[K, T]):
+class WorkingSet[K, T]:
     """A module-level cache for a slow function. A result stays as long as it is used between any two trims."""
 
     def __init__(self, function: Callable[[K], T], entries_max: int) -> None:

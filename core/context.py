@@ -8,9 +8,7 @@ from typing import (
     Any,
     Final,
     NamedTuple,
-    ParamSpec,
     Protocol,
-    TypeVar,
     Unpack,
     cast,
     overload,
@@ -35,8 +33,6 @@ if TYPE_CHECKING:
     from callboard.core.records import Token
     from callboard.core.storage.key_spec import Tenant
 
-T = TypeVar("T")
-P = ParamSpec("P")
 _FRACTION_MAX: Final = 1.000_001
 """A sum of fractions may be a little over 1."""
 PROGRESS_MESSAGE_MAX: Final = 500
@@ -125,7 +121,7 @@ class JobContext(NamedTuple):
         """
         return cast("_Run", self.report).time_left_s
 
-    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def step[**P, T](self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a function as a durable step: store its result, and reuse that on later attempts.
 
         The result is stored before this returns; if the store is unavailable, this waits. If the process dies before
@@ -169,7 +165,7 @@ class JobContext(NamedTuple):
         """
         return cast("T", self._steps().call(name, function, args, kwargs))
 
-    def astep(
+    def astep[**P, T](
         self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> Coroutine[Any, Any, T]:
         """Await a function as a durable step, and store its result without blocking the event loop.
@@ -301,10 +297,10 @@ class JobContext(NamedTuple):
         self._steps().continue_as_new()
 
     @overload
-    def run(self, name: str, what: JobReturning[Awaitable[T]], /, **options: Unpack[ChildOptions]) -> T: ...
+    def run[T](self, name: str, what: JobReturning[Awaitable[T]], /, **options: Unpack[ChildOptions]) -> T: ...
 
     @overload
-    def run(self, name: str, what: JobReturning[T], /, **options: Unpack[ChildOptions]) -> T: ...
+    def run[T](self, name: str, what: JobReturning[T], /, **options: Unpack[ChildOptions]) -> T: ...
 
     @overload
     def run(self, name: str, what: JobReturning[Any] | AnyWorkflow, /, **options: Unpack[ChildOptions]) -> Any: ...
@@ -441,12 +437,14 @@ class JobContext(NamedTuple):
         return self._steps().wait_async("take_many", name, count, timeout)
 
     @overload
-    def arun(
+    def arun[T](
         self, name: str, what: JobReturning[Awaitable[T]], /, **options: Unpack[ChildOptions]
     ) -> Coroutine[Any, Any, T]: ...
 
     @overload
-    def arun(self, name: str, what: JobReturning[T], /, **options: Unpack[ChildOptions]) -> Coroutine[Any, Any, T]: ...
+    def arun[T](
+        self, name: str, what: JobReturning[T], /, **options: Unpack[ChildOptions]
+    ) -> Coroutine[Any, Any, T]: ...
 
     @overload
     def arun(

@@ -6,7 +6,7 @@ import hmac
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -94,7 +94,6 @@ class Link(_Grant, frozen=True):
 
 
 Grant = ApiToken | Link
-G = TypeVar("G", ApiToken, Link)
 _PREFIXES: Final[dict[type, str]] = {ApiToken: "cbt_", Link: "cbl_"}
 _OPTIONAL_FIELDS: Final[dict[type, int]] = {ApiToken: 2, Link: 1}
 """The number of last fields that a grant may lack. Unused ones are left out."""
@@ -122,7 +121,7 @@ class ApiKeys:
             )
         return signed
 
-    def verify(self, signed: str, kind: type[G]) -> G | None:
+    def verify[G: (ApiToken, Link)](self, signed: str, kind: type[G]) -> G | None:
         """Return the grant if one of the keys signed it as this kind, else None. It may have expired."""
         prefix = _PREFIXES[kind]
         if len(signed) > SIGNED_MAX_CHARS or not signed.startswith(prefix) or not SIGNED.fullmatch(signed):
@@ -132,7 +131,7 @@ class ApiKeys:
             return None
         try:
             return msgspec.msgpack.decode(urlsafe_b64decode(claims.removeprefix(prefix) + "=="), type=kind)
-        except (msgspec.DecodeError, ValueError):
+        except msgspec.DecodeError, ValueError:
             return None
 
 

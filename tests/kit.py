@@ -8,7 +8,7 @@ import signal
 import time
 import traceback
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, NewJob
 
-T = TypeVar("T")
 
 ROOT = Path(__file__).resolve().parent.parent
 _POLL_S = 0.01
@@ -57,7 +56,7 @@ def hours_from(begin_h: int, end_h: int) -> str:
     return "-".join(f"{(now.tm_hour + hours) % 24:02}:{now.tm_min:02}" for hours in (begin_h, end_h))
 
 
-def eventually(predicate: Callable[[], T], deadline_s: float, what: str) -> T:
+def eventually[T](predicate: Callable[[], T], deadline_s: float, what: str) -> T:
     """Call predicate until it returns something true, and return that.
 
     The one place that polls: for what no event of this process tells, such as another process's death or row. Within

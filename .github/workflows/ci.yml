@@ -1,5 +1,5 @@
-# Runs .ci/run for each pull request, on the oldest and the newest supported Python.
-# This workflow has not run on GitHub yet, and the whole suite has run only on Python 3.11.
+# Runs .ci/run for each pull request.
+# This workflow has not run on GitHub yet.
 name: ci
 on:
   pull_request:
@@ -11,13 +11,9 @@ concurrency:
   cancel-in-progress: true
 jobs:
   tests:
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.15"]
     runs-on: ubuntu-latest
     container:
-      image: python:${{ matrix.python }}-bookworm  # the tests take their servers from Debian 12's packages
+      image: python:3.14-bookworm  # the tests take their servers from Debian 12's packages
       options: --init
     timeout-minutes: 90
     steps:

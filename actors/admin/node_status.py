@@ -147,7 +147,7 @@ class StatusWriter(Component):
         ref = self.parts.directory.ref(DISPATCHER)
         try:
             answer = None if ref is None else ref.ask(AskStatus(), timeout=timeout_s)
-        except (pykka.Timeout, pykka.ActorDeadError, QueueFull):
+        except pykka.Timeout, pykka.ActorDeadError, QueueFull:
             return None
         return answer if isinstance(answer, NodeStatus) else None
 

@@ -7,7 +7,7 @@ import random
 import threading
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, cast
 
 import pykka
 from pykka._envelope import Envelope  # pykka's tell() builds the same, but does not export the class
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from callboard.core.ports import Clock, ClusterBackend, ExecutorHost, JobStore
     from callboard.core.records import NodeInfo, QueueCounts
 
-A = TypeVar("A", bound="Actor")
 
 SUPERVISOR = "supervisor"
 CLUSTER = "cluster"
@@ -274,7 +273,9 @@ class Component(Receiver):
         self.tell, self.tell_self = actor.tell, actor.tell_self
 
 
-def start_actor(kind: type[A], name: str, parts: Parts, *args: Any, restarted: bool = False) -> pykka.ActorRef[A]:
+def start_actor[A: "Actor"](
+    kind: type[A], name: str, parts: Parts, *args: Any, restarted: bool = False
+) -> pykka.ActorRef[A]:
     """Start an actor, register its name and send it `Begin`."""
     try:
         ref = kind.start(name, parts, *args)

@@ -77,7 +77,7 @@ def _decide(store: JobStore, inbox_ids: Sequence[str], errors: dict[str, str]) -
     lists = store.read_entries([InList(INBOX, inbox_id) for inbox_id in inbox_ids]).entries
     inboxes = {
         one.head.reader if one.head else one.inbox_id: one
-        for one in map(Inbox, inbox_ids, lists)
+        for one in map(Inbox, inbox_ids, lists, strict=False)
         if one.versions or one.waiter
     }
     states = states_of(store, list(inboxes))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING
 
 from callboard.actors.framework.base import ELECTOR, Actor, Component, Parts, handles
 from callboard.core.errors import QueueError, StaleEpoch, StoreError, TermRefused, Unavailable
@@ -15,9 +15,6 @@ if TYPE_CHECKING:
 
     from callboard.actors.framework.io_thread import IoThread
     from callboard.core.ports import Subscription
-
-T = TypeVar("T")
-Args = TypeVarTuple("Args")
 
 
 class Leadership(Actor):
@@ -165,7 +162,7 @@ class LeaderHealth(Component):
             self._reported_s = now_s
             self.tell(ELECTOR, Progress())
 
-    def attempt(self, operation: Callable[[*Args], T], *args: *Args) -> T | None:
+    def attempt[*Args, T](self, operation: Callable[[*Args], T], *args: *Args) -> T | None:
         """Call the store. Return None if it is unavailable, or if it rejects this leader, which then steps down."""
         started_s = self.now()
         try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from callboard.core.limits.start_permits import hand_over, report_started, return_prefetched_permits
 from callboard.core.storage.job_states import in_parts
@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from callboard.core.limits.handover import Handover
     from callboard.core.ports import JobStore
     from callboard.core.records import Held
-
-T = TypeVar("T")
 
 
 class PermitReports:
@@ -47,12 +45,12 @@ class PermitReports:
             return_prefetched_permits(self._store, runs)
 
 
-def _copy(queue: deque[T]) -> list[T]:
+def _copy[T](queue: deque[T]) -> list[T]:
     """Copy by index: iteration fails if the Worker appends meanwhile."""
     return [queue[at] for at in range(len(queue))]
 
 
-def _consume(queue: deque[T], first: Sequence[T]) -> Iterator[Sequence[T]]:
+def _consume[T](queue: deque[T], first: Sequence[T]) -> Iterator[Sequence[T]]:
     """Yield a queue's first items in parts, and remove each part once the caller has processed it."""
     for part in in_parts(first):
         yield part

@@ -104,7 +104,7 @@ class ThreadBatcher:
         try:
             self._submit(request)
             await answered
-        except (Exception, asyncio.CancelledError):
+        except Exception, asyncio.CancelledError:
             for pause_s in self._withdraw(request):
                 await asyncio.sleep(pause_s)
             raise

@@ -264,9 +264,11 @@ class _Comparison:
 
 
 def _is_unchanged(old: Contents, new: Contents) -> bool:
-    if len(old) != len(new) or not all(map(is_, old, new)):
+    if len(old) != len(new) or not all(map(is_, old, new, strict=False)):
         return False
-    return not (isinstance(old, dict) and isinstance(new, dict)) or all(map(is_, old.values(), new.values()))
+    return not (isinstance(old, dict) and isinstance(new, dict)) or all(
+        map(is_, old.values(), new.values(), strict=False)
+    )
 
 
 def _is_same(old: object, new: object) -> bool:

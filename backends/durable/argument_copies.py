@@ -61,7 +61,7 @@ class Block:
     def has_changed(self) -> bool:
         """Return True if one has other keys now, or other objects as its parts."""
         lengths, keys, parts = _read(self._kind, self._values)
-        return lengths != self._lengths or keys != self._keys or not all(map(is_, parts, self.parts))
+        return lengths != self._lengths or keys != self._keys or not all(map(is_, parts, self.parts, strict=False))
 
     def contents(self) -> Iterator[tuple[Any, Contents]]:
         """Yield each container with what it had."""

@@ -7,7 +7,7 @@ import logging
 import threading
 from contextvars import Context
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.durable.run_state import RunState, store_threads
 from callboard.backends.durable.step_history import write_together
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from concurrent.futures import Executor
 
-T = TypeVar("T")
 _LOG: Final = logging.getLogger(__name__)
 BATCH_MAX: Final = 64
 STALL_S: Final = 0.25
@@ -25,7 +24,7 @@ STALL_S: Final = 0.25
 _local: Final = threading.local()
 
 
-async def try_batched(operation: Callable[[Sequence[T]], None], item: T) -> None:
+async def try_batched[T](operation: Callable[[Sequence[T]], None], item: T) -> None:
     """Have a thread call `operation` with this item and those of other jobs. A cancel does not withdraw the item.
 
     The caller then does alone whatever is left undone, and so gets only its own errors. Outside a worker process,

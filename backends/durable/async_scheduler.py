@@ -463,7 +463,7 @@ class Scheduler:
         if isinstance(outcome, _Turn):
             try:
                 await self._take(outcome)
-            except (StaleToken, StoreUnavailable):
+            except StaleToken, StoreUnavailable:
                 raise
             except Exception as error:  # noqa: BLE001 - it is raised in the task that waits
                 if not outcome.is_over:

@@ -74,7 +74,7 @@ class ChildBatch:
             return
         try:
             is_written = self.history.write_with_jobs(self._entries(), self.jobs)
-        except (StoreUnavailable, StaleToken, TimeLimitExceeded):
+        except StoreUnavailable, StaleToken, TimeLimitExceeded:
             raise  # these concern the parent's run, not one child
         except QueueError:  # such as a full queue, which must fail only the children that go there
             is_written = False

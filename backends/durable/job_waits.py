@@ -177,7 +177,7 @@ class JobWaits:
     def _begin_alone(self, wait: Wait) -> None:
         try:
             wait.call.in_context(wait.begin, self.seen.now_ms)
-        except (StoreUnavailable, StaleToken, TimeLimitExceeded):
+        except StoreUnavailable, StaleToken, TimeLimitExceeded:
             raise
         except Exception as error:  # noqa: BLE001 - it is the outcome of this wait, not of those beside it
             wait.error = error

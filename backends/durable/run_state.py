@@ -10,7 +10,7 @@ import weakref
 from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
 from callboard.backends.durable.step_history import StepHistory, store_of_jobs
 from callboard.backends.executors.engine_port import run_parts
@@ -61,7 +61,6 @@ if TYPE_CHECKING:
     from callboard.core.execution.runs import WarningCode
     from callboard.core.kv.values import Put
 
-T = TypeVar("T")
 _PAUSE_S: Final = 0.5
 """The interval between tries while the store is unavailable."""
 _STORE_THREADS: Final = 32
@@ -149,7 +148,7 @@ class DurableCall:
         """The steps around it, innermost first."""
         return [] if self.outer is None else [self.outer, *self.outer.outer_calls]
 
-    def in_context(self, function: Callable[..., T], *args: Any) -> T:
+    def in_context[T](self, function: Callable[..., T], *args: Any) -> T:
         """Call a function with the context variables of the task that made this call."""
         return function(*args) if self.context is None else self.context.copy().run(function, *args)
 
@@ -593,7 +592,7 @@ class RunState:
 
     # The store
 
-    def with_retries(self, ask: Callable[[], T]) -> T:
+    def with_retries[T](self, ask: Callable[[], T]) -> T:
         """Call the store, and retry until the job's time limit while it is unavailable. In an event loop, try once."""
         while True:
             try:
@@ -603,7 +602,7 @@ class RunState:
                     raise
             time.sleep(_PAUSE_S)  # nothing signals that a server is back
 
-    async def with_retries_async(self, ask: Callable[[], T]) -> T:
+    async def with_retries_async[T](self, ask: Callable[[], T]) -> T:
         """Do as `with_retries` without blocking the event loop, and hold no thread between tries."""
         from asyncio import get_running_loop, sleep  # noqa: PLC0415 - async jobs only
 

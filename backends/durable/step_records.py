@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import functools
-import inspect
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.core.definitions.signatures import signature_of
 from callboard.core.error_record import shorten_traceback
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.previews import CUT, preview_arguments, without_passwords
@@ -59,8 +59,8 @@ def short_arguments(function: Any, values: Mapping[str, object], *, in_transacti
     while isinstance(function, functools.partial):
         function = function.func
     try:
-        parameters = list(inspect.signature(function).parameters.values())
-    except (TypeError, ValueError):  # some built-in functions have no signature
+        parameters = list(signature_of(function).parameters.values())
+    except TypeError, ValueError:  # some built-in functions have no signature
         parameters = []
     names = [one.name for one in parameters if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
     if in_transaction and names:

@@ -18,6 +18,7 @@ from callboard.backends.interpreter.imported import imported
 from callboard.backends.interpreter.statement_hooks import install, install_async
 from callboard.backends.interpreter.statements import cancel_statements, stacks_of, statements_in
 from callboard.backends.store.sql.dialect import ReadOnlyTransaction
+from callboard.core.definitions.signatures import signature_of
 from callboard.core.durable.steps import pack_steps, steps_of
 from callboard.core.errors import (
     Conflict,
@@ -285,7 +286,7 @@ class Transaction:
 
 def in_transaction(function: Callable[..., Any], begin: Callable[[], Any]) -> Callable[..., Any]:
     """Return a function that calls this one within `begin()`, with the connection as its first argument."""
-    at = int(next(iter(inspect.signature(function).parameters), "") in ("self", "cls"))
+    at = int(next(iter(signature_of(function).parameters), "") in ("self", "cls"))
 
     def call(*args: Any, **kwargs: Any) -> Any:
         with _taken() as step, ExitStack() as hooks, (manager := _checked(begin(), "__enter__")) as given:

@@ -6,7 +6,7 @@ so that a worker process loads the workflow API only if a job uses it.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from callboard.core.errors import UsageError
 
@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from callboard.core.durable.steps import FlowOfRun
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, NewJob
-
-T = TypeVar("T")
 
 
 class ChildWorkflows(Protocol):
@@ -81,7 +79,7 @@ class Additions(Protocol):
         """Record an addition for later attempts."""
         ...
 
-    def with_retries(self, ask: Callable[[], T]) -> T:
+    def with_retries[T](self, ask: Callable[[], T]) -> T:
         """Call the store, retrying while it is unavailable, up to the job's timeout."""
         ...
 

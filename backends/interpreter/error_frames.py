@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import traceback
 from contextlib import suppress
 from typing import cast
@@ -19,10 +18,7 @@ def release_frames(error: BaseException) -> None:
         seen.add(id(one))
         pending += [one.__cause__, one.__context__]
         for frame, _ in traceback.walk_tb(one.__traceback__):
-            # Only a frame that has ended is tracked. Before Python 3.13, `clear` would close a suspended coroutine,
-            # such as a client's reader that has passed the error on.
-            if gc.is_tracked(frame):
-                with suppress(RuntimeError):  # it still runs
-                    frame.clear()
+            with suppress(RuntimeError):  # it still runs, or is suspended, like a client's reader that passed it on
+                frame.clear()
         if isinstance(one, BaseExceptionGroup):
             pending += cast("BaseExceptionGroup[BaseException]", one).exceptions

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.interpreter.imported import imported, is_importing
 from callboard.backends.interpreter.patches import LASTING, install
 from callboard.backends.system import at_fork, known
+from callboard.core.definitions.signatures import signature_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -197,10 +198,9 @@ def _nothing() -> None:
 
 
 def _by_position(function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
-    from inspect import signature  # noqa: PLC0415 - few calls have keywords
 
     try:
-        return signature(function).bind(*args, **kwargs).args
+        return signature_of(function).bind(*args, **kwargs).args
     except ValueError:  # it has no signature
         return (*args, *kwargs.values())
 
@@ -357,9 +357,8 @@ def any_left() -> bool:
         return False
     try:
         policy = events._event_loop_policy  # noqa: SLF001 - the public ways make a policy or a loop
-        return events._get_running_loop() is not None or (  # noqa: SLF001 - the public ways make a policy or a loop
-            policy is not None and (policy._local._loop is not None or policy._local._set_called)  # noqa: SLF001 - the public ways make a policy or a loop
-        )
+        current = None if policy is None else policy._local._loop  # noqa: SLF001 - as above
+        return events._get_running_loop() is not None or current is not None or _baseline.current is not None  # noqa: SLF001 - as above
     except AttributeError:  # it is being imported, or the policy is a custom one: do the full check
         return True
 
@@ -378,11 +377,8 @@ def forget_running() -> bool:
 def forget_closed() -> None:
     """Reset a loop that a job closed in this thread, so that asyncio.get_event_loop() acts as at the start."""
     local = _policy_state()
-    if local is None or (local._loop is None and not getattr(local, "_set_called", False)):  # noqa: SLF001 - see below
-        return
-    if local._loop is None or local._loop.is_closed():  # noqa: SLF001 - no public API resets this state
-        loop = None if _baseline.current is None or _baseline.current.is_closed() else _baseline.current
-        local._loop, local._set_called = loop, loop is not None  # noqa: SLF001 - as above
+    if local is not None and (local._loop is None or local._loop.is_closed()):  # noqa: SLF001 - no public API reads it
+        local._loop = None if _baseline.current is None or _baseline.current.is_closed() else _baseline.current  # noqa: SLF001 - as above
 
 
 def keep_policy(*_: object) -> Any:

@@ -218,7 +218,7 @@ def commit_request(changes: Sequence[Change]) -> bytes | None:
         return None
     try:
         return framed(msgspec.msgpack.encode(list(map(_commit_fields, changes))))
-    except (TypeError, ValueError, OverflowError):  # the store itself says what is wrong with it
+    except TypeError, ValueError, OverflowError:  # the store itself says what is wrong with it
         return None
 
 

@@ -11,7 +11,7 @@ import threading
 import time
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.greenlets import has_green_sockets_only
@@ -66,11 +66,7 @@ class Pooled(Protocol):
         ...
 
 
-C = TypeVar("C", bound=Pooled)
-T = TypeVar("T")
-
-
-class _Attempt(Generic[T]):
+class _Attempt[T]:
     """An attempt to open a connection. One in the background may outlast the call that began it.
 
     Attributes:
@@ -90,7 +86,7 @@ class _Attempt(Generic[T]):
         self.begun_s = time.monotonic()
 
 
-class _Waiter(ThreadWaiter, Generic[T]):
+class _Waiter[T](ThreadWaiter):
     """A call that has its turn, and waits for a connection.
 
     Attributes:
@@ -118,7 +114,7 @@ class _Waiter(ThreadWaiter, Generic[T]):
         return self.attempt is not None and not (self.attempt.in_background or self.attempt.is_done)
 
 
-class PoolBase(Generic[T]):
+class PoolBase[T]:
     """The idle connections of a pool, its size, growth and shrinking.
 
     A call takes the connection that is free first: a returned one, or one that was opened in the background meanwhile.
@@ -456,7 +452,7 @@ def _holds_up_an_import() -> bool:
     return any(map(waits_for_our_import, threading.enumerate()))
 
 
-class Pool(PoolBase[C]):
+class Pool[C: Pooled](PoolBase[C]):
     """A small, thread-safe connection pool.
 
     The most recently used connection is reused first, so those opened for a burst fall idle and are closed. Waiting

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import Final, Generic, TypeVar, cast
+from typing import Final, cast
 
 KNOWN_MAX: Final = 64
-S = TypeVar("S")
 
 
-class ServerOrder(Generic[S]):
+class ServerOrder[S]:
     """The servers of an address, the likeliest first. So one that is dead costs its timeout only once."""
 
     def __init__(self, servers: tuple[S, ...]) -> None:
@@ -20,7 +19,7 @@ class ServerOrder(Generic[S]):
         self.servers = (server, *(known for known in self.servers if known != server))[:KNOWN_MAX]
 
 
-def order_of(servers: tuple[S, ...]) -> ServerOrder[S]:
+def order_of[S](servers: tuple[S, ...]) -> ServerOrder[S]:
     """Return this process's order of these servers."""
     return cast("ServerOrder[S]", _shared(servers)) if len(servers) > 1 else ServerOrder(servers)
 

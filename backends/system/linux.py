@@ -72,7 +72,7 @@ def process_space() -> list[str] | None:
         status = _read("self/status").decode(errors="replace")
         pids = next(line.split()[1:] for line in status.splitlines() if line.startswith("NSpid:"))
         spaces = [_namespace(name) for name in _NAMESPACES]
-    except (OSError, StopIteration):
+    except OSError, StopIteration:
         return None
     return spaces if pids == [str(os.getpid())] and spaces[0] else None  # /proc of an outer namespace has other pids
 
@@ -97,7 +97,7 @@ def process_start(pid: int) -> int | None:
         fields = _read(f"{pid}/stat").rpartition(b")")[2].split()
         dead = fields[_STATE] in {b"Z", b"X"} and int(fields[_THREADS]) <= 1  # else only its first thread has ended
         return GONE if dead else int(fields[_STARTED])
-    except (OSError, ValueError, IndexError):  # it has just ended, or is hidden
+    except OSError, ValueError, IndexError:  # it has just ended, or is hidden
         return None
 
 
@@ -106,7 +106,7 @@ def process_usage(pid: int) -> tuple[int | None, int | None]:
     try:
         ticks = sum(map(int, _read(f"{pid}/stat").rpartition(b")")[2].split()[11:15]))
         peak_kib = int(_read(f"{pid}/status").partition(b"VmHWM:")[2].split()[0])
-    except (OSError, ValueError, IndexError):  # it has just ended
+    except OSError, ValueError, IndexError:  # it has just ended
         return None, None
     return ticks * 1000 // os.sysconf("SC_CLK_TCK"), peak_kib << 10
 
@@ -121,7 +121,7 @@ def used_bytes(pid: int) -> int:
     """Return a process's resident memory without mapped files, or 0 if it has just died."""
     try:
         _, resident, of_files, *_ = map(int, _read(f"{pid}/statm").split())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
     return (resident - of_files) * resource.getpagesize()
 
@@ -130,7 +130,7 @@ def proportional_bytes(pid: int) -> int:
     """Return a process's resident memory with its share of shared pages, or 0 if it has just died."""
     try:
         return int(_read(f"{pid}/smaps_rollup").partition(b"\nPss:")[2].split()[0]) << 10
-    except (OSError, ValueError, IndexError):  # a sandbox lacks the file, or the process is another user's
+    except OSError, ValueError, IndexError:  # a sandbox lacks the file, or the process is another user's
         return used_bytes(pid)
 
 
@@ -150,7 +150,7 @@ def block_allocations(pid: int) -> Callable[[], None] | None:
         soft, hard = before
         wanted = int(_read(f"{pid}/statm").split()[5]) * resource.getpagesize() + _UNWIND_BYTES
         resource.prlimit(pid, resource.RLIMIT_DATA, (wanted if soft < 0 else min(wanted, soft), hard))
-    except (ProcessLookupError, FileNotFoundError):  # it has just ended
+    except ProcessLookupError, FileNotFoundError:  # it has just ended
         return lambda: None
     except OSError:
         return None

@@ -57,11 +57,10 @@ def children_usage() -> object:
 
 def may_have_children() -> bool:
     """Return False if this process is known to have no child, not even one whose exit status is still to collect."""
-    if (waitid := getattr(os, "waitid", None)) is not None:  # macOS has it since Python 3.13
-        try:
-            waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-        except ChildProcessError:
-            return False
+    try:
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return False
     return True
 
 

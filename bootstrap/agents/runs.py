@@ -287,7 +287,7 @@ class AgentRun:
         if self._outer is not None:
             self.refuse_nested_approval(calls[0].tool, self._outer.name)
         events = [await self._ask(call) for call in calls]
-        return await asyncio.gather(*map(self._answer, events, calls))
+        return await asyncio.gather(*map(self._answer, events, calls, strict=False))
 
     def refuse_nested_approval(self, tool: str, outer: str) -> NoReturn:
         """Fail the job because a tool asks for approval within a step."""

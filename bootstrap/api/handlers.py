@@ -52,7 +52,7 @@ from callboard.reads.sleepers import sleeper_of
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
-    from callboard.api.service import ApiCall, T
+    from callboard.api.service import ApiCall
     from callboard.core.records import JobRecord
 
 _TOO_LATE: Final = "This was already answered, or its time is over."
@@ -131,14 +131,14 @@ async def status(call: ApiCall) -> Response:
     return json_response(await call.service.run(lambda: jobs.status_of(call.service.client.store, _job(call))))
 
 
-def _validated(value: object, kind: type[T], *, strict: bool = True) -> T:
+def _validated[T](value: object, kind: type[T], *, strict: bool = True) -> T:
     try:
         return msgspec.convert(value, kind, strict=strict)
     except msgspec.ValidationError as error:
         raise invalid(*field_errors("", error)) from error
 
 
-def _query(call: ApiCall, kind: type[T]) -> T:
+def _query[T](call: ApiCall, kind: type[T]) -> T:
     return _validated(single_values(call.request.query_params.multi_items()), kind, strict=False)
 
 

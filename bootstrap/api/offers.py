@@ -167,7 +167,7 @@ def _has_pydantic_rules(annotation: Any, outer: tuple[Any, ...] = ()) -> bool:
             return True
         try:
             inner = tuple(get_type_hints(annotation, include_extras=True).values())
-        except (NameError, TypeError):  # msgspec can't read it either, and says so
+        except NameError, TypeError:  # msgspec can't read it either, and says so
             return False
     return any(_has_pydantic_rules(one, (*outer, annotation)) for one in inner)
 
@@ -180,7 +180,7 @@ def _root_model(name: str, annotation: Any) -> list[Any]:
         generic: Any = pydantic.RootModel
         namespace = {"__module__": __name__, "model_config": {"revalidate_instances": "always"}}
         return _alternatives(type(name, (generic[annotation],), namespace))
-    except (ImportError, AttributeError, TypeError, RuntimeError):
+    except ImportError, AttributeError, TypeError, RuntimeError:
         return []
 
 
@@ -188,6 +188,6 @@ def _has_schema(annotation: Any) -> bool:
     try:
         msgspec.json.Decoder(annotation)
         msgspec.json.schema(annotation, schema_hook=custom_schema)
-    except (TypeError, NameError, RuntimeError):  # the last one is pydantic's
+    except TypeError, NameError, RuntimeError:  # the last one is pydantic's
         return False
     return True

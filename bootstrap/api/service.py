@@ -9,7 +9,7 @@ import threading
 import time
 from collections import Counter
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from starlette.requests import ClientDisconnect
 
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
 
 _PAUSE_S: Final = 1.0
-T = TypeVar("T")
 REVOCATIONS_S: Final = 5.0
 TICK_S: Final = 1.0
 
@@ -101,7 +100,7 @@ def _mask(line: logging.LogRecord) -> bool:
     return True
 
 
-class SharedRead(Generic[T]):
+class SharedRead[T]:
     """A cached read. Callers that find it out of date share one refresh, and its error."""
 
     def __init__(self, read: Callable[[], Coroutine[Any, Any, T]], ttl_s: float) -> None:
@@ -148,7 +147,7 @@ class Service:
         """The cluster's client. Its first use may block, so `run` sees to that in a thread."""
         return self._make_client()
 
-    async def run(self, call: Callable[[], T], *, shares_write: bool = False) -> T:
+    async def run[T](self, call: Callable[[], T], *, shares_write: bool = False) -> T:
         """Run a blocking call in one of the store's threads."""
         await self._opened.get()
         return await (push_threads_of if shares_write else threads_of)(self.client.store).run(call)
@@ -171,7 +170,7 @@ class ApiCall(NamedTuple):
     job_id: str
     event: str
 
-    async def hold(self, *work: Coroutine[Any, Any, T]) -> T:
+    async def hold[T](self, *work: Coroutine[Any, Any, T]) -> T:
         """Return the first result of some long work. Raises when the client leaves, or its grant or the server ends."""
         tasks = [asyncio.create_task(one) for one in (*work, self._watch_client(), self._watch_grant())]
         try:

@@ -68,7 +68,7 @@ def run_native(app: Any, store: JobStore, job_id: str) -> Any:
             return None
         with sending_as(f"{job.id} {job.pushed_ms}"):
             return _run(app, store, job)
-    except (Snooze, PermanentError):
+    except Snooze, PermanentError:
         raise
     except (Unavailable, QueueFull, exceptions.OperationalError) as error:
         raise Snooze(_PAUSE_S, str(error)) from error  # an attempt would count as the task's retry

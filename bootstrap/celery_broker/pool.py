@@ -94,7 +94,7 @@ class TaskJob(Job, abstract=True):
                 raise Discard from None
             except TaskInterrupted as interrupted:
                 raise interrupted.__cause__ or interrupted from None  # the executor finds it interrupted too
-            except (Discard, TaskStopped, TimeLimitExceeded, SystemExit, KeyboardInterrupt, MemoryError):
+            except Discard, TaskStopped, TimeLimitExceeded, SystemExit, KeyboardInterrupt, MemoryError:
                 raise  # these have a meaning to the executor
             except BaseException as error:
                 raise Interrupted(in_a_line(error)) from error

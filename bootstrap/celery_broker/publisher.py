@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from callboard.backends.clock import tag_time_us
 from callboard.celery_broker.apps import local_app, options_of
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import NewJob
 
-T = TypeVar("T")
 TASK_OUTAGE_MAX_S: Final = 900.0
 """The time for which a running task waits for the store."""
 CATALOG_TTL_S: Final = 5.0
@@ -55,13 +54,13 @@ def sending_as(sender: str) -> Generator[None]:
         _sender.reset(mark)
 
 
-def wait_in_task(call: Callable[[], T], otherwise_s: float = 0.0) -> T:
+def wait_in_task[T](call: Callable[[], T], otherwise_s: float = 0.0) -> T:
     """Repeat an idempotent call while the store is unavailable. Outside a task, do so only for `otherwise_s`."""
     is_in_task = _sender.get() is not None or is_task_running()
     return with_retries(call, math.inf, TASK_OUTAGE_MAX_S if is_in_task else otherwise_s, "the store")
 
 
-def write_in_task(write: Callable[[], T], otherwise_s: float = 0.0) -> T:
+def write_in_task[T](write: Callable[[], T], otherwise_s: float = 0.0) -> T:
     """Do as `wait_in_task`, but raise TaskLost once the task was declared lost."""
 
     def checked() -> T:

@@ -6,7 +6,7 @@ import inspect
 import os
 import sys
 from contextlib import ExitStack, contextmanager, redirect_stdout
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -27,14 +27,13 @@ from callboard.queue.unnamed_store import expect_node
 from callboard.testing.event_loops import wait_for
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Callable, Generator
 
-    from callboard.cli.options import F
     from callboard.config.sources import Config
     from callboard.core.definitions.definition import JobDefinition
 
 
-def debug_options(function: F) -> F:
+def debug_options[F: Callable[..., Any]](function: F) -> F:
     """Add the options --pdb and --trace."""
     function = click.option("--trace", is_flag=True, help="Open the debugger at the job's first line.")(function)
     return click.option("--pdb", "debug", is_flag=True, help="Open the debugger where the job raised.")(function)

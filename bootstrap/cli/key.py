@@ -184,7 +184,7 @@ def _parse_until(text: str) -> datetime:
     utc = found.replace(tzinfo=UTC)
     try:
         local = found.astimezone()
-    except (OverflowError, ValueError, OSError):  # a year that this system has no zone for; `stop_key` refuses it
+    except OverflowError, ValueError, OSError:  # a year that this system has no zone for; `stop_key` refuses it
         return utc
     remedy = (
         f"for this machine's time, run it again with --until {local.isoformat()}"

@@ -17,7 +17,6 @@ from callboard.core.text.printable import count, first_names, printable
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from callboard.cli.options import F
     from callboard.control.bulk import BulkAction, BulkReport
     from callboard.core.monitoring.job_filter import JobFilter
     from callboard.core.ports import JobStore
@@ -40,14 +39,14 @@ CONDITION_OPTIONS: Final = {
 _SHOWN_MAX: Final = 20
 
 
-def filter_options(function: F) -> F:
+def filter_options[F: Callable[..., Any]](function: F) -> F:
     """Add an option for each condition of a job filter."""
     for key, (flag, metavar, text) in reversed(CONDITION_OPTIONS.items()):
         function = click.option(flag, key, metavar=metavar, help=text, multiple=key == "ids")(function)
     return function
 
 
-def bulk_options(function: F) -> F:
+def bulk_options[F: Callable[..., Any]](function: F) -> F:
     """Add --dry-run, --yes, and --all with its conditions."""
     function = click.option("--all", "every", is_flag=True, help="All jobs that meet the conditions.")(
         filter_options(function)

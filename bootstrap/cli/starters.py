@@ -78,7 +78,7 @@ _CONTAINER: Final = Template("""\
 # A node in a container, which runs as any user and with a read-only root. Build it in your application's folder:
 #   docker build -t myapp-node -f Containerfile .
 #   docker run --init --read-only --tmpfs /tmp --stop-timeout 60 --env-file node.env myapp-node
-FROM python:3.13-slim
+FROM python:3.15-slim
 
 WORKDIR /srv/myapp
 $requirements

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Unpack
 
 from callboard.core.checks import lookup_id, whole
 from callboard.core.storage.store_clock import instant
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord, Token
 
 PAGE_MAX: Final = 1_000
-T = TypeVar("T")
 
 
 class BulkCount(int):
@@ -230,7 +229,7 @@ class FailedList:
         """
         return await self._in_thread(lambda: self.forget_all(**arguments))
 
-    async def _in_thread(self, call: Callable[[], T]) -> T:
+    async def _in_thread[T](self, call: Callable[[], T]) -> T:
         from callboard.backends.store_threads import threads_of  # noqa: PLC0415 - keeps a producer's import fast
 
         return await threads_of(self._store).run(call)

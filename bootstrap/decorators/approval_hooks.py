@@ -6,7 +6,7 @@ import inspect
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Unpack, overload
 
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.core.definitions.calls import called_by
@@ -25,18 +25,18 @@ if TYPE_CHECKING:
     from callboard.core.durable.approvals import Asked
     from callboard.reads.approvals import Approval
 
-Hook = TypeVar("Hook", bound="Callable[[Approval], object]")
+
+@overload
+def on_approval[Hook: "Callable[[Approval], object]"](function: Hook, /) -> Hook: ...
 
 
 @overload
-def on_approval(function: Hook, /) -> Hook: ...
+def on_approval[Hook: Callable[[Approval], object]](**settings: Unpack[JobSettings]) -> Callable[[Hook], Hook]: ...
 
 
-@overload
-def on_approval(**settings: Unpack[JobSettings]) -> Callable[[Hook], Hook]: ...
-
-
-def on_approval(function: Hook | None = None, /, **settings: Unpack[JobSettings]) -> Hook | Callable[[Hook], Hook]:
+def on_approval[Hook: "Callable[[Approval], object]"](
+    function: Hook | None = None, /, **settings: Unpack[JobSettings]
+) -> Hook | Callable[[Hook], Hook]:
     """Register a function that notifies people of each new approval. Use it as `@on_approval` or `@on_approval(...)`.
 
     It runs as a job named `on_approval.NAME`, which is pushed once for each wait, however often the waiting job is

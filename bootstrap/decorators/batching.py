@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import functools
 import inspect
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Protocol, overload
 
 from callboard.backends.batching.batcher import Batcher
 from callboard.backends.batching.function import BatchFunction
 from callboard.core.checks import seconds, whole
 from callboard.core.definitions.annotations import BATCHED_MARK
+from callboard.core.definitions.signatures import signature_of
 from callboard.core.errors import InvalidArgument
 from callboard.core.execution.batching import BatchOptions
 from callboard.core.text.printable import quoted
@@ -18,41 +19,37 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Coroutine
     from datetime import timedelta
 
-Item = TypeVar("Item")
-Result = TypeVar("Result")
-Item_contra = TypeVar("Item_contra", contravariant=True)
-Result_co = TypeVar("Result_co", covariant=True)
 
 _SIZE_MAX: Final = 100_000
 _WAIT_MAX_S: Final = 3_600
 _ITEM_SIGNATURE: Final = inspect.Signature([inspect.Parameter("item", inspect.Parameter.POSITIONAL_OR_KEYWORD)])
 
 
-class BatchedFunction(Protocol[Item_contra, Result_co]):
+class BatchedFunction[Item, Result](Protocol):
     """What `@callboard.batched` makes of a plain function."""
 
-    def __call__(self, item: Item_contra) -> Result_co:
+    def __call__(self, item: Item) -> Result:
         """Return the item's result, or raise its exception."""
         ...
 
-    async def acall(self, item: Item_contra) -> Result_co:
+    async def acall(self, item: Item) -> Result:
         """Do the same from async code. The function runs in a thread, so the event loop goes on."""
         ...
 
 
 class _Decorator(Protocol):
     @overload
-    def __call__(
+    def __call__[Item, Result](
         self, function: Callable[[list[Item]], Coroutine[Any, Any, Collection[Result | Exception]]], /
     ) -> Callable[[Item], Coroutine[Any, Any, Result]]: ...
     @overload
-    def __call__(
+    def __call__[Item, Result](
         self, function: Callable[[list[Item]], Collection[Result | Exception]], /
     ) -> BatchedFunction[Item, Result]: ...
 
 
 @overload
-def batched(
+def batched[Item, Result](
     function: Callable[[list[Item]], Coroutine[Any, Any, Collection[Result | Exception]]],
     /,
     *,
@@ -62,7 +59,7 @@ def batched(
     copy: bool | None = None,
 ) -> Callable[[Item], Coroutine[Any, Any, Result]]: ...
 @overload
-def batched(
+def batched[Item, Result](
     function: Callable[[list[Item]], Collection[Result | Exception]],
     /,
     *,
@@ -134,7 +131,7 @@ def _check_function(function: object, name: str) -> None:
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise InvalidArgument(f"the batched function {name} must return a list, and not yield")
     try:
-        inspect.signature(function, follow_wrapped=False).bind([])
+        signature_of(function, follow_wrapped=False).bind([])
     except ValueError:  # functions of native libraries may have no signature
         return
     except TypeError as error:

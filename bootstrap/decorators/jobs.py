@@ -6,12 +6,13 @@ import functools
 import inspect
 import weakref
 from copy import copy
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Unpack, overload
 
 from callboard.backends.interpreter.frames import calling_module
 from callboard.core.definitions.definition import BoundJob
 from callboard.core.definitions.options import DECORATOR_OPTIONS, JOB_OPTIONS, OPTIONS, PUSH_OPTIONS, SEVERAL
 from callboard.core.definitions.overrides import overrides_of
+from callboard.core.definitions.signatures import signature_of
 from callboard.core.errors import InvalidArgument, InvalidJob
 from callboard.core.registry import registry
 
@@ -27,8 +28,6 @@ if TYPE_CHECKING:
     CronLines = str | Cron | Sequence[str | Cron] | None
     OnFailure = Callable[Concatenate[FailedJobError, ...], object] | None
 
-P = ParamSpec("P")
-R = TypeVar("R")
 _FOREIGN_METHODS: Final = {
     **dict.fromkeys(("delay", "enqueue", "send", "defer", "dispatch"), "to enqueue it, write {}.push(...)"),
     **dict.fromkeys(("aenqueue", "defer_async", "kiq"), "to enqueue it, write await {}.apush(...)"),
@@ -43,7 +42,7 @@ _FOREIGN_METHODS: Final = {
 """The remedy for each method of a task in Celery, RQ and other queues."""
 
 
-class FunctionJob(Generic[P, R]):
+class FunctionJob[**P, R]:
     """A function decorated with `@callboard.job`. Calling it runs the plain function and enqueues nothing."""
 
     def __init__(self, function: Callable[P, R], definition: JobDefinition) -> None:
@@ -196,11 +195,11 @@ class FunctionJob(Generic[P, R]):
 
 
 @overload
-def job(function: Callable[P, R], /) -> FunctionJob[P, R]: ...
+def job[**P, R](function: Callable[P, R], /) -> FunctionJob[P, R]: ...
 
 
 @overload
-def job(
+def job[**P, R](
     *,
     name: str | None = None,
     version: str | None = None,
@@ -210,7 +209,7 @@ def job(
 ) -> Callable[[Callable[P, R]], FunctionJob[P, R]]: ...
 
 
-def job(
+def job[**P, R](
     function: Callable[P, R] | None = None,
     /,
     *,
@@ -282,7 +281,7 @@ def prefix_jobs(module: str, prefix: str) -> None:
 
 def _signature() -> inspect.Signature:
     """Build the signature that `help(callboard.job)` and editors show, with each option by name."""
-    plain = [one for one in inspect.signature(job).parameters.values() if one.kind is not one.VAR_KEYWORD]
+    plain = [one for one in signature_of(job).parameters.values() if one.kind is not one.VAR_KEYWORD]
     return inspect.Signature(
         [
             *plain,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Unpack, overload
 
 from callboard.core.durable.step_policy import StepOptions, policy_from, with_policy
 from callboard.core.errors import InvalidArgument
@@ -10,23 +10,19 @@ from callboard.core.errors import InvalidArgument
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-F = TypeVar("F", bound="Callable[..., Any]")
-P = ParamSpec("P")
-R = TypeVar("R")
-
 
 @overload
-def step(
+def step[**P, R](
     function: Callable[Concatenate[Any, P], R], /, *, transaction: Callable[[], object], **options: Unpack[StepOptions]
 ) -> Callable[P, R]: ...
 @overload
-def step(
+def step[**P, R](
     *, transaction: Callable[[], object], **options: Unpack[StepOptions]
 ) -> Callable[[Callable[Concatenate[Any, P], R]], Callable[P, R]]: ...
 @overload
-def step(function: F, /, **options: Unpack[StepOptions]) -> F: ...
+def step[F: "Callable[..., Any]"](function: F, /, **options: Unpack[StepOptions]) -> F: ...
 @overload
-def step(**options: Unpack[StepOptions]) -> Callable[[F], F]: ...
+def step[F: Callable[..., Any]](**options: Unpack[StepOptions]) -> Callable[[F], F]: ...
 def step(function: Any = None, /, **options: Any) -> Any:
     """Give a function its own retries for when `job.step` or `job.astep` calls it.
 

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import inspect
 from typing import TYPE_CHECKING, Any
 
 from django.utils import timezone
@@ -13,6 +12,7 @@ from django.utils import timezone
 import callboard
 from callboard.core.definitions.limit import with_plain_keys
 from callboard.core.definitions.options import PUSH_OPTIONS, parse_options
+from callboard.core.definitions.signatures import signature_of
 from callboard.core.errors import UsageError
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.push_errors import after_push
@@ -163,7 +163,7 @@ class TaskBackend(BaseTaskBackend):
     def _result(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], now: datetime) -> Any:
         """Validate a call and build its initial TaskResult. Raises TypeError."""
         context = (None,) if task.takes_context else ()
-        inspect.signature(task.func).bind(*context, *args, **kwargs)
+        signature_of(task.func).bind(*context, *args, **kwargs)
         return TaskResult(
             task=task,
             id=new_job_id(),

@@ -239,7 +239,7 @@ def _with_secrets(typed: Any, shown: Any, stored: Any) -> Any:
     if isinstance(typed, list):
         if not isinstance(shown, list) or len(shown) != len(typed) or _has_moved(typed, shown):
             shown = stored = [None] * len(typed)
-        return list(map(_with_secrets, typed, shown, stored))
+        return list(map(_with_secrets, typed, shown, stored, strict=False))
     return typed
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard import testing
 from callboard.connections.state import Framework
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from callboard.pushes.job_template import JobsTogether
     from callboard.queue import Queue
 
-T = TypeVar("T")
 _AFTER_COMMIT: Final = object()
 """A sentinel connection: defer the push, since the open transaction is not on the store's database."""
 
@@ -101,7 +100,7 @@ class DjangoQueue(CheckedWaits):
             transaction.mark([("pushed", one) for one in ids])
         return ids
 
-    async def _beside(self, connection: object, push: Callable[[object], T]) -> T:
+    async def _beside[T](self, connection: object, push: Callable[[object], T]) -> T:
         """Within a transaction, write on the thread that runs this task's Django calls."""
         if connection is None and target_of(self) is self and len(await on_djangos_thread(open_connections)) > 0:
             return await on_djangos_thread(push, None)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, ParamSpec, TypeVar
+from typing import TYPE_CHECKING
 
 from asgiref.sync import AsyncToSync, SyncToAsync, sync_to_async
 
@@ -17,11 +17,8 @@ from callboard.django.databases import connections
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-async def on_djangos_thread(call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+async def on_djangos_thread[**P, T](call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Call a function as `sync_to_async` does.
 
     If synchronous code has started this loop, as with `asyncio.run` in a view, that thread is the current one.

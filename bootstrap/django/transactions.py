@@ -9,7 +9,7 @@ import logging
 from collections import Counter
 from contextvars import ContextVar
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
 from callboard.django import conf
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 
     from callboard.pushes.deferred import Mark
 
-T = TypeVar("T")
 _LOG: Final = logging.getLogger(__name__)
 _of_task: Final[ContextVar[Sequence[Any]]] = ContextVar("callboard_connections_of_task", default=())
 """The open connections of the task that this thread works for. Django keeps them on another thread."""
@@ -233,7 +232,7 @@ def _of_a_push() -> list[Any]:
     return [one for one in found if one.alias == alias] or found
 
 
-async def _for_task(call: Callable[[], T]) -> Callable[[], T]:
+async def _for_task[T](call: Callable[[], T]) -> Callable[[], T]:
     opened = await on_djangos_thread(open_connections)
 
     def within() -> T:

@@ -286,7 +286,7 @@ class Batches:
         self._ahead_bytes -= sum(map(len, bodies))
         if len(counts) < len(bodies):
             return self._packed(counts, templates, bodies)
-        return list(map(self._job, templates, ids or new_job_ids(len(bodies)), bodies))
+        return list(map(self._job, templates, ids or new_job_ids(len(bodies)), bodies, strict=False))
 
     def _packed(self, counts: list[int], templates: list[JobTemplate], bodies: list[bytes]) -> NewJobs:
         alone = counts.count(1)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.core.errors import Conflict, Duplicate
 from callboard.core.job import job_here
@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from callboard.core.context import JobContext
     from callboard.pushes.deferred import Transaction
 
-T = TypeVar("T")
 _DIGEST_BYTES: Final = 8
 
 
@@ -108,7 +107,7 @@ class Once:
     def _digest(self, what: object) -> bytes:
         try:
             return cast("bytes", self._hash(self._pack(what)).digest())
-        except (ValueError, RecursionError):  # it is nested too deeply, which the write reports in its own words
+        except ValueError, RecursionError:  # it is nested too deeply, which the write reports in its own words
             return b""
 
     def _record(
@@ -119,7 +118,7 @@ class Once:
         else:
             transaction.after_commit(partial(self._pushes.record, self._place, digests, returned, keyless))
 
-    def write(self, what: object, write: Callable[[], T], transaction: Transaction | None = None) -> T:
+    def write[T](self, what: object, write: Callable[[], T], transaction: Transaction | None = None) -> T:
         """Make a write that returns plain data, unless an earlier run has. It counts once `transaction` commits."""
         self._pushes.read()
         digest, earlier = self._earlier(what)
@@ -134,7 +133,7 @@ class Once:
         self._record([digest], [returned], keyless, transaction)
         return returned
 
-    async def awrite(self, what: object, write: Callable[[], Awaitable[T]]) -> T:
+    async def awrite[T](self, what: object, write: Callable[[], Awaitable[T]]) -> T:
         """Do as `write` without blocking the event loop."""
         if not self._pushes.is_read:
             from asyncio import to_thread  # noqa: PLC0415 - keeps a producer's import fast
@@ -152,7 +151,7 @@ class Once:
         self._record([digest], [returned], keyless, None)
         return returned
 
-    def write_each(
+    def write_each[T](
         self,
         items: Iterable[T],
         what: Callable[[T], object],

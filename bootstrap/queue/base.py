@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast, runtime_checkable
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, cast, runtime_checkable
 
 from callboard.core.storage.push_errors import before_push
 from callboard.queue.redirects import Redirected
@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import NewJob, PushReceipt
     from callboard.pushes.deferred import Transaction
-
-T = TypeVar("T")
 
 
 @runtime_checkable
@@ -55,7 +53,7 @@ class QueueBase:
     _order: Redirected[Callable[[JobStore, str, Message], Done]] = Redirected()
     _inline: Redirected[InlineRunner | None] = Redirected()
 
-    def _after_write(self, outcome: T) -> T:
+    def _after_write[T](self, outcome: T) -> T:
         """Return a write's outcome. Under `testing.inline`, first run the jobs that it has made ready."""
         if (inline := self._inline) is not None:
             inline.run()
@@ -103,7 +101,7 @@ class QueueBase:
 
         return threads_of(self.store)
 
-    async def _beside(self, connection: object, push: Callable[[object], T]) -> T:
+    async def _beside[T](self, connection: object, push: Callable[[object], T]) -> T:
         """Push in a thread; within the transaction of a connection that belongs to this loop, if there is one."""
         with nullcontext() if (inline := self._inline) is None else inline.in_running_loop():
             if connection is None:

@@ -5,14 +5,13 @@ Modules open their queues at import, before any test begins, so such a queue loo
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.core.ports import JobStore
 
-T = TypeVar("T")
 _FIND_TEST_QUEUE: Final = "_find_test_queue"
 
 
@@ -34,7 +33,7 @@ class LazyStore:
             self.opened.close()
 
 
-class Redirected(Generic[T]):
+class Redirected[T]:
     """An attribute that a redirected queue reads from the test's queue, while there is one."""
 
     _name: str
@@ -58,13 +57,13 @@ class Redirected(Generic[T]):
         vars(queue)[self._name] = value
 
 
-def redirect(queue: T, find_test_queue: Callable[[], object] | None) -> T:
+def redirect[T](queue: T, find_test_queue: Callable[[], object] | None) -> T:
     """Make a queue use the queue that the function returns, whenever it returns one. None ends that."""
     vars(queue)[_FIND_TEST_QUEUE] = find_test_queue
     return queue
 
 
-def redirect_like(queue: T, other: object) -> T:
+def redirect_like[T](queue: T, other: object) -> T:
     """Redirect a queue if another one is redirected."""
     return redirect(queue, vars(other).get(_FIND_TEST_QUEUE))
 

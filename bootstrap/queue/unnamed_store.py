@@ -7,7 +7,7 @@ would otherwise fill a new file that no node reads.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from callboard.config.addresses import sqlite_path
 from callboard.config.environment_keys import STORE_ADDRESS
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.queue.redirects import LazyStore
 
-T = TypeVar("T")
 _GUARD: Final = "_push_guard"
 
 
@@ -56,7 +55,7 @@ def has_had_node(store: JobStore) -> bool:
     return bool(store.sessions()) or store.fence().epoch > 0
 
 
-def guarded(queue: T, guard: PushGuard | None) -> T:
+def guarded[T](queue: T, guard: PushGuard | None) -> T:
     """Give a queue a guard, and return the queue."""
     vars(queue)[_GUARD] = guard
     return queue

@@ -7,7 +7,7 @@ import threading
 import time
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from callboard.backends.handoff import TaskWaiter
 from callboard.backends.store_threads import threads_of
@@ -36,8 +36,6 @@ if TYPE_CHECKING:
 
     from callboard.core.ports import JobStore, Subscription
     from callboard.core.records import JobRecord
-
-T = TypeVar("T")
 
 
 async def await_result(
@@ -141,7 +139,7 @@ async def _await_subscribed(
             subscription.close()  # inline: it calls no server, and a thread might never run it after a cancellation
 
 
-async def _with_retries(store: JobStore, deadline_s: float, read: Callable[[], T]) -> T:
+async def _with_retries[T](store: JobStore, deadline_s: float, read: Callable[[], T]) -> T:
     outage = Outage(deadline_s)
     while True:
         try:

@@ -176,7 +176,7 @@ class Masks(NamedTuple):
     def _result(self, data: bytes) -> bytes:
         try:
             result = [decode_result(data)]
-        except (CodecError, ResultLost):  # large, lost or unreadable: no value is shown
+        except CodecError, ResultLost:  # large, lost or unreadable: no value is shown
             return data
         if not self.mask_in(result):
             return data

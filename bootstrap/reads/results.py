@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.backends.handoff import ThreadWaiter
 from callboard.core.checks import lookup_id, seconds
@@ -44,7 +44,6 @@ BACKED_UP_S: Final = 30.0
 RETRY_S: Final = 0.25
 OUTAGE_MAX_S: Final = 60.0
 """A longer outage ends even a wait without a timeout: its cause may be a wrong password."""
-T = TypeVar("T")
 
 
 class AwaitedStep(Protocol):
@@ -94,7 +93,7 @@ class Outage:
         return min(RETRY_S, left_s)
 
 
-def with_retries(read: Callable[[], T], deadline_s: float, max_s: float | None = None, what: str = "a result") -> T:
+def with_retries[T](read: Callable[[], T], deadline_s: float, max_s: float | None = None, what: str = "a result") -> T:
     """Return what `read` returns, repeating it during a short outage of the store."""
     outage = Outage(deadline_s, what, max_s)
     while True:

@@ -6,7 +6,7 @@ import threading
 import time
 from collections import deque
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from callboard.backends.threads import started
 from callboard.runtime.log_writer import echo_aside
@@ -14,13 +14,12 @@ from callboard.runtime.log_writer import echo_aside
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-T = TypeVar("T")
 
 WAITING_MAX: Final = 100_000
 """The maximum pending items. Further ones are dropped."""
 
 
-class BackgroundThread(Generic[T]):
+class BackgroundThread[T]:
     """A thread that processes items in order. It starts with the first item.
 
     Args:

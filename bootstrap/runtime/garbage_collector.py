@@ -12,7 +12,6 @@ if TYPE_CHECKING:
 _START_THRESHOLD: Final = 200_000
 """More new objects than a start makes. A start that waits for long, and makes garbage meanwhile, still collects it."""
 _THRESHOLDS: Final = (20_000, 20, 20)
-"""Python 3.11 begins with 700, 10 and 10."""
 
 
 @contextmanager

@@ -100,7 +100,7 @@ class LogWriter:
                 self._stream.flush()
             else:
                 self._put_bytes(file, text.encode(errors="backslashreplace"))
-        except (OSError, ValueError):  # ValueError: it was closed
+        except OSError, ValueError:  # ValueError: it was closed
             return False
         return True
 
@@ -119,7 +119,7 @@ def _file_of(stream: TextIO) -> int | None:
     """Return a stream's descriptor, or None for a custom stream object or a Windows console."""
     try:
         return None if is_console(file := stream.fileno()) else file
-    except (AttributeError, io.UnsupportedOperation):  # AttributeError: as Celery's, which passes lines on to a logger
+    except AttributeError, io.UnsupportedOperation:  # AttributeError: as Celery's, which passes lines on to a logger
         return None
 
 

@@ -56,7 +56,7 @@ class Monitor(Listener):
             return text_response(HTTPStatus.OK, "it is starting")
         try:
             supervisor.ask(Hello("monitor"), timeout=ANSWER_S)
-        except (pykka.ActorDeadError, pykka.Timeout):
+        except pykka.ActorDeadError, pykka.Timeout:
             return text_response(
                 HTTPStatus.SERVICE_UNAVAILABLE, f"its supervisor has not answered within {ANSWER_S:g} s"
             )

@@ -6,20 +6,19 @@ import logging
 import threading
 import time
 from concurrent.futures import Future, wait
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-T = TypeVar("T")
 STORE_S: Final = 5.0
 """Timeout for the store: half of Prometheus's default scrape timeout."""
 _LOG: Final = logging.getLogger(__name__)
 
 
-class StoreReading(Generic[T]):
+class StoreReading[T]:
     """A store read on its own thread. Concurrent scrapes share one read, so threads don't pile up."""
 
     def __init__(self, read: Callable[[], T]) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from callboard.backends.executors.runs.django_db import uses_django
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
 
     Undo = Callable[[], None]
 
-T = TypeVar("T")
 _SAVEPOINT: Final = "SAVEPOINT callboard_statement"
 _OF_SAVEPOINTS: Final = ("SAVEPOINT ", "RELEASE ", "ROLLBACK ")
 """The job's own savepoints must not be nested in ours, or they would be released with it."""
@@ -79,7 +78,7 @@ def open_transaction() -> Transaction | None:
     return next(filter(None, (one.transaction() for one in _frameworks)), None)
 
 
-async def for_task(call: Callable[[], T]) -> Callable[[], T]:
+async def for_task[T](call: Callable[[], T]) -> Callable[[], T]:
     """Return a function for another thread that makes the call within the transactions of this task."""
     for one in _frameworks:
         call = await one.for_task(call)

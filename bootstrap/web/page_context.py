@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, Final, Self
 from urllib.parse import unquote, urlencode
 from zoneinfo import ZoneInfo
 
@@ -36,8 +36,6 @@ if TYPE_CHECKING:
     from callboard.web.reads import Round
     from callboard.web.snapshot import Kept
 
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 _ZONE_MAX: Final = 64
 _HALF_YEAR_MS: Final = 183 * 86_400_000
 
@@ -82,7 +80,7 @@ class Times:
         self._zone: tzinfo
         try:  # not cron.zone, which scans all zones for a suggestion: this runs every two seconds
             self._zone, self.name, self.is_local = ZoneInfo(name), name, True
-        except (KeyError, ValueError, OSError):
+        except KeyError, ValueError, OSError:
             self._zone, self.name, self.is_local = UTC, "UTC", False
 
     @classmethod
@@ -94,7 +92,7 @@ class Times:
         """Format a time, or return "?" if it is out of range."""
         try:
             return datetime.fromtimestamp(ms / 1000, self._zone).strftime(form)
-        except (OverflowError, ValueError, OSError):
+        except OverflowError, ValueError, OSError:
             return "?"
 
     def day(self, ms: int, now_ms: int) -> str:
@@ -125,7 +123,7 @@ class PageContext:
         now = self.reads.get("snapshot", lambda: read_snapshot(self.client, self.kept))
         return now if self.person.sees else replace(now, failed=now.failed.redacted())
 
-    def read(self, function: Callable[[JobStore, *Arguments], T], *arguments: *Arguments) -> T:
+    def read[*Arguments, T](self, function: Callable[[JobStore, *Arguments], T], *arguments: *Arguments) -> T:
         """Return `function(store, *arguments)`, which is called once for all viewers."""
         return self.reads.get((function, *arguments), lambda: function(self.client.store, *arguments))
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable
 
-T = TypeVar("T")
 
 FRESH_S: Final = 2.0
 """The time a cached value stays fresh."""
@@ -37,7 +36,7 @@ class Round:
         self._lock = threading.Lock()
         self._entries: dict[Hashable, _Entry] = {}
 
-    def get(self, key: Hashable, read: Callable[[], T]) -> T:
+    def get[T](self, key: Hashable, read: Callable[[], T]) -> T:
         """Return the result of `read`, called once per round. Exceptions are not cached."""
         with self._lock:
             entry = self._entries.setdefault(key, _Entry())

@@ -78,7 +78,7 @@ def opened(cookie: str, keys: Callable[[str], Sequence[bytes]], now_s: float) ->
     parts = cookie.split(".")
     try:
         name, until_s, mark = bytes.fromhex(parts[0]).decode(), int(parts[1]), parts[2]
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return None
     text = cookie.rpartition(".")[0]
     signed = len(parts) == _PARTS and any(

@@ -51,7 +51,7 @@ def is_password(password: str, hashed: str) -> bool:
     try:
         cost = int(parts[1]), int(parts[2]), int(parts[3])
         salt, expected = base64.b64decode(parts[4]), base64.b64decode(parts[5])
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         cost, salt, expected = _COST, b"", b""
     return hmac.compare_digest(_scrypt(password[:PASSWORD_MAX], salt, cost), expected)
 

@@ -12,6 +12,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.definitions.custom_types import converters, plain_number
+from callboard.core.definitions.signatures import annotations_of
 from callboard.core.errors import InvalidArgument, Unserialisable
 
 if TYPE_CHECKING:
@@ -134,7 +135,7 @@ class Annotations:
             target = inspect.unwrap(getattr(target, "func", target))
             return dict(getattr(target, "__globals__", {}))
         for base in target.__mro__:
-            if parameter in inspect.get_annotations(base):
+            if parameter in annotations_of(base):
                 return {**vars(inspect.getmodule(base)), base.__name__: base}
         return {}
 
@@ -251,7 +252,7 @@ def returned_by(function: Any) -> Any:
     try:
         if not hasattr(plain, "__globals__"):  # a callable object
             plain = inspect.unwrap(type(plain).__call__)
-        written = plain.__annotations__["return"]  # parameters' annotations may be unreadable
+        written = annotations_of(plain)["return"]  # parameters' annotations may be unreadable
         if isinstance(written, str) and written in KNOWN:  # each step asks, and evaluating is slow
             return None
         found = _read(written, plain.__globals__)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, get_origin
 
 from callboard.core.definitions.annotations import AS_ANNOTATED, KNOWN, LITERAL, label, members
 from callboard.core.definitions.signature_compat import AS, FIELD, JUST, POSITIONAL
+from callboard.core.definitions.signatures import signature_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -156,4 +157,4 @@ def _met(call: InnerCall) -> Iterator[str]:
 
 @lru_cache(maxsize=4096)
 def _signature(function: Callable[..., Any]) -> inspect.Signature:
-    return inspect.signature(function)
+    return signature_of(function)

@@ -7,7 +7,6 @@ are filled from the serialised arguments, so a push by name yields the same keys
 from __future__ import annotations
 
 import hashlib
-import inspect
 import re
 from contextlib import suppress
 from dataclasses import replace
@@ -19,11 +18,13 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.core.body import encode_body, read_body
 from callboard.core.checks import NAME_MAX, did_you_mean
 from callboard.core.definitions.options import TAG_MAX, JobOptions, keys_in, tags_of
+from callboard.core.definitions.signatures import signature_of
 from callboard.core.errors import InvalidArgument, InvalidJob
 from callboard.core.storage.key_spec import COST_MAX, KEY_MAX, keys_of, merge_costs
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
+    import inspect
     from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.body import Body
@@ -73,7 +74,7 @@ def _value_at(job: str, arguments: Mapping[str, Any], path: str) -> object:
     for name in path.split("."):
         try:
             value = value[name]
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             raise InvalidArgument(
                 f"job {job!r}: its cost is made of {path}, and that argument is sent without a field {name}", job=job
             ) from None
@@ -85,7 +86,7 @@ def _parameters(definition: JobDefinition) -> Mapping[str, inspect.Parameter]:
     own, calls = definition.signature.parameters, definition.calls
     if calls is None:
         return own
-    return {**dict(list(inspect.signature(calls.function).parameters.items())[calls.supplied :]), **own}
+    return {**dict(list(signature_of(calls.function).parameters.items())[calls.supplied :]), **own}
 
 
 def _by_name(body: Body, positional: Sequence[str]) -> Body:

@@ -11,6 +11,8 @@ import inspect
 import re
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.definitions.signatures import signature_of
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
@@ -69,8 +71,8 @@ def parameters_of(signature: inspect.Signature) -> Parameters | None:
 def positional_names(function: Callable[..., Any], supplied: int = 0) -> tuple[str, ...]:
     """Return the names of a function's positional parameters after the first `supplied`; `*args` keeps its star."""
     try:
-        found = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):  # it is written in C
+        found = signature_of(function).parameters.values()
+    except TypeError, ValueError:  # it is written in C
         return ()
     names = [one.name for one in found if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
     return (*names[supplied:], *(f"*{one.name}" for one in found if one.kind is one.VAR_POSITIONAL))
@@ -133,12 +135,12 @@ class Callee(NamedTuple):
 
 def callee_of(target: Callable[..., Any]) -> Callee:
     """Inspect a function, a class or any other callable."""
-    signature = inspect.signature(target)
+    signature = signature_of(target)
     outer = None
     if hasattr(target, "__wrapped__"):
         try:
-            own = inspect.signature(target, follow_wrapped=False)
-        except (TypeError, ValueError):  # written in C, like the wrapper of functools.cache
+            own = signature_of(target, follow_wrapped=False)
+        except TypeError, ValueError:  # written in C, like the wrapper of functools.cache
             own = signature
         if any(one.kind in _STARS for one in own.parameters.values()):
             outer = own if own != signature else None

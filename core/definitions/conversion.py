@@ -28,7 +28,7 @@ from callboard.core.definitions.annotations import (
     members,
 )
 from callboard.core.definitions.custom_types import converters
-from callboard.core.definitions.record_fields import Fields, fields_in
+from callboard.core.definitions.record_fields import Fields, fields_in, with_types
 
 _SCALARS: Final = (str, int, float, type(None), bool, bytes)
 _SETS: Final = (set, frozenset, abc.Set, abc.MutableSet)
@@ -221,7 +221,9 @@ class Rule:
     def _room_after_many(self, values: abc.Collection[Any], kinds: set[type], room_bytes: int, depth: int) -> int:
         """Judge values a level at a time and by their classes, so that a long list costs no call for each item."""
         for kind in kinds & _SIZED:
-            alike = values if len(kinds) == 1 else [value for value in values if type(value) is kind]
+            alike: abc.Collection[Any] = (
+                values if len(kinds) == 1 else [value for value in values if type(value) is kind]
+            )
             room_bytes -= sum(map(len, alike))
             if room_bytes < 0 or not depth:
                 return -1
@@ -286,9 +288,10 @@ def _room_after_parts(
 def _unaliased(annotation: Any) -> abc.Iterator[Any]:
     """Yield the types in an annotation, with those behind each alias of a `type` statement."""
     for member in members(annotation, literals=True):
-        if type(member).__name__ == "TypeAliasType":
+        if type(alias := _origin(member)).__name__ == "TypeAliasType":  # typing_extensions has a class of its own
+            given = dict(zip(alias.__type_params__, typing.get_args(member), strict=False))
             with suppress(NameError):  # such as a name imported only for type checkers
-                yield from _unaliased(member.__value__)
+                yield from _unaliased(with_types(alias.__value__, given))
                 continue
         yield type(None) if member is None else member
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import typing
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import InvalidArgument
 from callboard.core.text.printable import quoted
@@ -11,7 +11,6 @@ from callboard.core.text.printable import quoted
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-T = TypeVar("T")
 _BUILT_IN: Final = (str, bytes, int, float, list, tuple, dict, set, frozenset)
 
 
@@ -26,7 +25,7 @@ converters: Final[dict[object, Converter]] = {}
 """By class."""
 
 
-def register_type(cls: type[T], *, encode: Callable[[T], object], decode: Callable[[Any], T]) -> None:
+def register_type[T](cls: type[T], *, encode: Callable[[T], object], decode: Callable[[Any], T]) -> None:
     """Allow a class in arguments and results, wherever an annotation names it, also within lists and dataclasses.
 
     Call it in the module that defines the jobs, so that producers and nodes both know it. A later call for the same

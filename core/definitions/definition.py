@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.definitions.annotations import AS_ANNOTATED, Misfit
 from callboard.core.definitions.argument_fit import lacking, more_needs
@@ -19,8 +19,6 @@ from callboard.core.records.jobs import record
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    import typing_extensions
-
     from callboard.core.body import Body
     from callboard.core.definitions.argument_fit import InnerCall
     from callboard.core.definitions.calls import Callee
@@ -28,10 +26,6 @@ if TYPE_CHECKING:
     from callboard.core.definitions.job_annotations import JobAnnotations
     from callboard.core.definitions.limit import Limit
     from callboard.core.definitions.overrides import Overrides
-
-    R_co = typing_extensions.TypeVar("R_co", covariant=True, default=Any)
-else:
-    R_co = TypeVar("R_co", covariant=True)  # a default needs Python 3.13
 
 _NO_OPTIONS: Final = JobOptions()
 _COPIES_MAX: Final = 1_024
@@ -279,7 +273,7 @@ class JobDefinition(NamedTuple):
 
 
 @record
-class BoundJob(Generic[R_co]):
+class BoundJob[R = Any]:
     """A job with its arguments, as `function.bind(...)` returns it. Pass it to `queue.push` or add it to a workflow.
 
     For type checkers, `BoundJob[T]` is one whose function returns `T`.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, overload
 
 from callboard.core.checks import name_of
 from callboard.core.errors import Asleep, InvalidArgument, RetryLater, Snooze
@@ -13,8 +13,6 @@ from callboard.core.errors import Asleep, InvalidArgument, RetryLater, Snooze
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from contextlib import AbstractContextManager
-
-    Hook = TypeVar("Hook", bound=Callable[..., Any])
 
 
 class NodeStartHook(NamedTuple):
@@ -81,10 +79,12 @@ hooks: Final = Hooks()
 
 
 @overload
-def on_node_start(function: Hook, *, once: bool | None = None) -> Hook: ...
+def on_node_start[Hook: Callable[..., Any]](function: Hook, *, once: bool | None = None) -> Hook: ...
 @overload
-def on_node_start(*, once: bool | None = None) -> Callable[[Hook], Hook]: ...
-def on_node_start(function: Hook | None = None, *, once: bool | None = None) -> Hook | Callable[[Hook], Hook]:
+def on_node_start[Hook: Callable[..., Any]](*, once: bool | None = None) -> Callable[[Hook], Hook]: ...
+def on_node_start[Hook: Callable[..., Any]](
+    function: Hook | None = None, *, once: bool | None = None
+) -> Hook | Callable[[Hook], Hook]:
     """Register a function to call when a node starts, after the app's import. Jobs find the data that it loads.
 
     Forked worker processes share that data, and connections that it opens are closed before the fork. A worker process
@@ -117,10 +117,10 @@ def on_node_start(function: Hook | None = None, *, once: bool | None = None) -> 
 
 
 @overload
-def on_child_start(function: Hook, *, queue: str | Sequence[str] | None = None) -> Hook: ...
+def on_child_start[Hook: Callable[..., Any]](function: Hook, *, queue: str | Sequence[str] | None = None) -> Hook: ...
 @overload
-def on_child_start(*, queue: str | Sequence[str] | None = None) -> Callable[[Hook], Hook]: ...
-def on_child_start(
+def on_child_start[Hook: Callable[..., Any]](*, queue: str | Sequence[str] | None = None) -> Callable[[Hook], Hook]: ...
+def on_child_start[Hook: Callable[..., Any]](
     function: Hook | None = None, *, queue: str | Sequence[str] | None = None
 ) -> Hook | Callable[[Hook], Hook]:
     """Register a function to call in each worker process before its first job. Open connections and pools here.
@@ -150,10 +150,10 @@ def on_child_start(
 
 
 @overload
-def on_child_stop(function: Hook, *, queue: str | Sequence[str] | None = None) -> Hook: ...
+def on_child_stop[Hook: Callable[..., Any]](function: Hook, *, queue: str | Sequence[str] | None = None) -> Hook: ...
 @overload
-def on_child_stop(*, queue: str | Sequence[str] | None = None) -> Callable[[Hook], Hook]: ...
-def on_child_stop(
+def on_child_stop[Hook: Callable[..., Any]](*, queue: str | Sequence[str] | None = None) -> Callable[[Hook], Hook]: ...
+def on_child_stop[Hook: Callable[..., Any]](
     function: Hook | None = None, *, queue: str | Sequence[str] | None = None
 ) -> Hook | Callable[[Hook], Hook]:
     """Register a function to call in each worker process after its last job. Flush and close resources here.
@@ -180,7 +180,7 @@ def on_child_stop(
     return _register_child_hook(hooks.child_stop, "on_child_stop", function, queue)
 
 
-def _register_child_hook(
+def _register_child_hook[Hook: Callable[..., Any]](
     registered: list[ChildHook], decorator: str, function: Hook | None, queue: Any
 ) -> Hook | Callable[[Hook], Hook]:
     queues: tuple[str, ...] = ()
@@ -203,7 +203,7 @@ def hooks_for(registered: Sequence[ChildHook], queues: Sequence[str] | None) -> 
     return [hook.function for hook in registered if queues is None or not hook.queues or set(hook.queues) & set(queues)]
 
 
-def on_alert(function: Hook) -> Hook:
+def on_alert[Hook: Callable[..., Any]](function: Hook) -> Hook:
     """Register a function to call once when a problem of the cluster begins, and once when it ends.
 
     One node calls it, in a separate process that only imports the app. So it is also called while no job can start, or
@@ -227,7 +227,7 @@ def on_alert(function: Hook) -> Hook:
     return function
 
 
-def around_job(function: Hook) -> Hook:
+def around_job[Hook: Callable[..., Any]](function: Hook) -> Hook:
     """Register middleware that wraps each execution of a job.
 
     The job's exception is raised at the `yield`. An exception from the hook counts as the job's own.
@@ -261,7 +261,7 @@ def around_job(function: Hook) -> Hook:
     return function
 
 
-def around_push(function: Hook) -> Hook:
+def around_push[Hook: Callable[..., Any]](function: Hook) -> Hook:
     """Register middleware that wraps each push of this program, for example to add headers or to measure it.
 
     The push's exception is raised at the `yield`. An exception from the hook before that stops the push. Pushes by cron
@@ -298,7 +298,7 @@ def name_of_hook(function: Callable[..., Any]) -> str:
     return f"{getattr(function, '__module__', '?')}.{getattr(function, '__qualname__', type(function).__name__)}"
 
 
-def _checked(function: Hook, decorator: str) -> Hook:
+def _checked[Hook: Callable[..., Any]](function: Hook, decorator: str) -> Hook:
     if not callable(function):
         raise InvalidArgument(
             f"@{decorator} takes a function, and has no settings: write it without parentheses, "

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.core.definitions.options import JOB_OPTIONS, NOT_RESERVED, PUSH_OPTIONS, backoff_of, unknown_option
 from callboard.core.definitions.overrides import Overrides, overrides_of
+from callboard.core.definitions.signatures import signature_of
 from callboard.core.records import Backoff
 
 if TYPE_CHECKING:
@@ -27,7 +28,7 @@ _in_force: Final[dict[int, tuple[object, Mapping[str, Any]]]] = {}
 def taking_options(cls: type[Any]) -> Callable[..., None]:
     """Return the class's `__init__`, extended by the options whose names it does not take itself."""
     init: Callable[..., None] = cls.__init__
-    parameters = inspect.signature(init).parameters
+    parameters = signature_of(init).parameters
     if any(one.kind is one.VAR_KEYWORD for one in parameters.values()):
         return init
     fields = [field.name for field in dataclasses.fields(cls)]

@@ -119,7 +119,7 @@ class JobAnnotations(Annotations):
             except TextForList as error:
                 if not self.is_default(name, value):
                     raise InvalidArgument(f"{error.about(job, name)}: it is a step's result", job=job) from None
-            except (Misfit, RecursionError):
+            except Misfit, RecursionError:
                 continue
 
     def _is_split(self, name: str, arguments: Mapping[str, Any], error: Misfit) -> bool:

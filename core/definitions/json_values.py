@@ -29,7 +29,7 @@ def parsed(data: bytes) -> Any:
     """Return the value of JSON. Raises Misfit."""
     try:
         return msgspec.json.decode(data)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         raise Misfit("is no JSON") from None
 
 

@@ -129,7 +129,7 @@ def _read(job: str, name: str, text: str, kind: str | None) -> Any:
     for one in names:
         try:
             return _READERS[one](text.strip())
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             continue
     example = f"; a list is --arg-json '{name}=[\"a\"]'" if "list" in names else ""
     raise InvalidArgument(f"job {job!r}: {name} must be {' or '.join(names)}, not such a text{example}", job=job)

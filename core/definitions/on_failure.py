@@ -6,6 +6,7 @@ import inspect
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.definitions.calls import called_by
+from callboard.core.definitions.signatures import signature_of
 from callboard.core.errors import InvalidArgument, InvalidJob
 from callboard.core.text.printable import quoted
 
@@ -24,7 +25,7 @@ def check_on_failure(job: str, handler: object, callee: Callee) -> None:
     if callee.outer is not None:  # a decorator may supply some of the job's arguments
         return
     try:
-        signature = inspect.signature(handler, follow_wrapped=False)
+        signature = signature_of(handler, follow_wrapped=False)
     except ValueError:  # it is written in C
         return
     names = [one.name for one in callee.signature.parameters.values() if one.kind is not one.VAR_KEYWORD]

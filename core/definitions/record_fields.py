@@ -32,12 +32,12 @@ def fields_in(member: Any) -> Fields | None:
         return None
     try:
         hints = typing.get_type_hints(kind, include_extras=True)
-    except (NameError, TypeError):  # such as a name imported only for type checkers
+    except NameError, TypeError:  # such as a name imported only for type checkers
         return None
     given = dict(zip(getattr(kind, "__parameters__", ()), typing.get_args(member), strict=False))
     if hasattr(kind, "__required_keys__"):
         return _of_typed_dict(kind, hints, given)
-    hints = {name: _filled(hint, given) for name, hint in hints.items()}
+    hints = {name: with_types(hint, given) for name, hint in hints.items()}
     if hasattr(kind, "__struct_fields__"):
         config = kind.__struct_config__
         tag: dict[str, Any] = {} if config.tag is None else {config.tag_field: Any}
@@ -62,13 +62,13 @@ def _of_typed_dict(kind: Any, hints: dict[str, Any], given: dict[Any, Any]) -> F
         for name, mark in marks.items()
         if mark is typing.Required or (name in kind.__required_keys__ and mark is not typing.NotRequired)
     )
-    types = {name: _filled(hint, given) for name, hint in typing.get_type_hints(kind).items()}
+    types = {name: with_types(hint, given) for name, hint in typing.get_type_hints(kind).items()}
     extra = getattr(kind, "__extra_items__", None)
     return Fields(types, required, is_open=extra is not None and "NoExtraItems" not in repr(extra))
 
 
-def _filled(hint: Any, given: dict[Any, Any]) -> Any:
-    """Replace the type variables of a generic class."""
+def with_types(hint: Any, given: dict[Any, Any]) -> Any:
+    """Replace the type variables of a generic class or alias."""
     if isinstance(hint, typing.TypeVar):
         return given.get(hint, Any)
     variables = getattr(hint, "__parameters__", ()) if typing.get_args(hint) else ()

@@ -115,7 +115,7 @@ def asking_in(job_id: str, data: bytes | None) -> Asking:
                 for name, since_ms, until_ms, *_ in waits
             ],
         )
-    except (CodecError, TypeError, ValueError, OverflowError):
+    except CodecError, TypeError, ValueError, OverflowError:
         return Asking()
     return found if found.mailbox_ids[:1] == [job_id] else Asking()
 

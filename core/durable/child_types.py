@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from callboard.core.definitions.definition import BoundJob
 
 if TYPE_CHECKING:
     from callboard.core.definitions.definition import JobDefinition
 
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 
-
-class JobInstance(Protocol[T_co]):
+class JobInstance[T](Protocol):
     """An instance of a `Job` class, by the result of its `handle`."""
 
-    def handle(self) -> T_co:
+    def handle(self) -> T:
         """Do the job's work."""
         ...
 
@@ -30,4 +27,4 @@ class AnyWorkflow(Protocol):
         ...
 
 
-JobReturning: TypeAlias = BoundJob[T] | JobInstance[T]
+type JobReturning[T] = BoundJob[T] | JobInstance[T]

@@ -117,7 +117,7 @@ def copy_result(result: Any, kept: Container[int], is_wanted: Callable[[Any], bo
         begun.add(key)
         try:
             copies[key] = _copy(value, lambda parts: copies_of(parts, depth + 1), is_wanted=is_wanted(value))
-        except (TypeError, AttributeError, NotImplementedError):  # its class has no copies, so it stays shared
+        except TypeError, AttributeError, NotImplementedError:  # its class has no copies, so it stays shared
             copies[key] = value
         return copies[key]
 
@@ -142,7 +142,7 @@ def _copy(value: Any, copies_of: Callable[[Collection[Any]], list[Any]], *, is_w
     copies = copies_of(parts)
     if kind is list and (is_wanted or (copies and issubclass(class_of(copies[0]), (float, int, Number)))):
         return copies
-    return _with_parts(value, parts, copies) if is_wanted or not all(map(is_, copies, parts)) else value
+    return _with_parts(value, parts, copies) if is_wanted or not all(map(is_, copies, parts, strict=False)) else value
 
 
 def _copy_image(value: Any) -> Any:

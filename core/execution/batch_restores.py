@@ -50,7 +50,7 @@ def _save_all(values: Collection[Any]) -> list[Callable[[], object]]:
     """Save the built-in collections together: a document has thousands, and few calls fail."""
     collections = [value for value in values if type(value) in COLLECTIONS]
     saved = [value.copy() for value in collections]
-    restores: list[Callable[[], object]] = [lambda: list(map(_restore_collection, collections, saved))]
+    restores: list[Callable[[], object]] = [lambda: list(map(_restore_collection, collections, saved, strict=False))]
     if len(collections) < len(values):
         restores += filter(None, (_save(value) for value in values if type(value) not in (*COLLECTIONS, tuple)))
     return restores

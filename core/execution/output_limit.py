@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections import deque
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-T = TypeVar("T")
 RECORD_MAX: Final = 32_000
 RECORD_LINES_MAX: Final = 500
 """The most characters and lines of a log record in one event."""
@@ -23,7 +22,7 @@ def record_texts(lines: Sequence[str]) -> Iterator[str]:
             yield text[start : start + RECORD_MAX]
 
 
-class OutputLimit(Generic[T]):
+class OutputLimit[T]:
     """A limiter that passes `per_s` lines each second, and holds the newest `per_s` others until the second ends.
 
     Held lines count against the next second, so a steady flood passes no more than `per_s` a second. Of the

@@ -12,12 +12,11 @@ from __future__ import annotations
 import math
 from collections import deque
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-T = TypeVar("T")
 
 AHEAD_MAX_S: Final = 0.020
 """The most expected work, in seconds, behind which another job may queue in a worker process."""
@@ -70,7 +69,7 @@ class ByteBudget:
     def __init__(self) -> None:
         self.left_bytes = TAKE_MAX_BYTES
 
-    def first(self, rows: Iterable[T], size: Callable[[T], int]) -> list[T]:
+    def first[T](self, rows: Iterable[T], size: Callable[[T], int]) -> list[T]:
         """Return the leading rows that the budget allows, without reading any further."""
         found: list[T] = []
         if self.left_bytes <= 0:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import Conflict
 from callboard.core.kv.values import ABSENT, ByIds, Expect, Put
@@ -13,7 +13,6 @@ if TYPE_CHECKING:
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import Ask, Change, Found, KvEntry
 
-T = TypeVar("T")
 
 GUARD: Final = "guard"
 """The kind of empty entries whose version guards many other entries."""
@@ -21,7 +20,7 @@ TRIES_MAX: Final = 200
 """An attempt fails only if another writer succeeded, so this many concurrent writers are supported."""
 
 
-def decide_and_write(
+def decide_and_write[T](
     store: KvStore,
     asks: Sequence[Ask],
     decide: Callable[[Found], tuple[Change | None, T]],

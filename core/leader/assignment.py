@@ -136,7 +136,9 @@ class _Group:
             )
             mixed = [index for _, index in spread]
         free = [max(0, rate - pool.held) for rate, pool in zip(slots, pools, strict=True)]
-        at_once = list(map(min, counts, free)) if sum(map(bool, counts)) > 1 else counts  # one pool needs no split
+        at_once = (
+            list(map(min, counts, free, strict=False)) if sum(map(bool, counts)) > 1 else counts
+        )  # one pool needs no split
         ahead = [count - begun for count, begun in zip(counts, at_once, strict=True)]
         done = 0
         for session, pool, count in (

@@ -48,7 +48,7 @@ def _rule_in(entry: KvEntry) -> RetentionRule | None:
     try:
         rule = RetentionRule._make(decode(entry.data)[: len(RetentionRule._fields)])
         check_rule(rule)
-    except (CodecError, InvalidArgument, TypeError, KeyError):
+    except CodecError, InvalidArgument, TypeError, KeyError:
         return None
     return rule
 

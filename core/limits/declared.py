@@ -45,14 +45,14 @@ class LimitSources(NamedTuple):
         """The names of the jobs that declare `code`."""
         return sorted({one.owner.job for one in self.declarations if one.limit == self.code})
 
-    def redeclared(self, new: Sequence[Declaration], replaces: Callable[[Owner], bool], now_ms: int) -> "LimitSources":
+    def redeclared(self, new: Sequence[Declaration], replaces: Callable[[Owner], bool], now_ms: int) -> LimitSources:
         """Return the sources with an app's declarations in place of those that it replaces."""
         declarations = (*(one for one in self.declarations if not replaces(one.owner)), *new)
         if declarations:
             return LimitSources(declarations[-1].limit, self.override, declarations)
         return self._replace(declarations=(), undeclared_ms=self.undeclared_ms or now_ms)
 
-    def overridden(self, limit: KeyLimit | None) -> "LimitSources":
+    def overridden(self, limit: KeyLimit | None) -> LimitSources:
         """Return the sources after an operator's command. None leaves only what code declares now."""
         return self._replace(override=limit) if limit or self.declarations else LimitSources()
 

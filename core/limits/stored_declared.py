@@ -135,5 +135,5 @@ def _sources_in(entry: KvEntry | None) -> LimitSources:
     try:
         fields = decode_or_none(entry.data, max_bytes=_MAX_BYTES, array_max=_MAX_BYTES)
         return msgspec.convert(fields[: len(LimitSources._fields)], LimitSources)
-    except (msgspec.ValidationError, TypeError, KeyError):
+    except msgspec.ValidationError, TypeError, KeyError:
         return LimitSources()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from threading import Lock
-from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import msgspec
 
@@ -12,8 +12,6 @@ from callboard.core.errors import CodecError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-
-M = TypeVar("M", bound="Message")
 
 
 _by_tag: dict[int, type[Message]] = {}
@@ -47,7 +45,7 @@ class Coalesced(Message, frozen=True):
     coalesced = True
 
 
-def message(tag: int) -> Callable[[type[M]], type[M]]:
+def message[M: Message](tag: int) -> Callable[[type[M]], type[M]]:
     """Return a class decorator that registers a message's tag. Tags are part of the protocol and never change."""
 
     def register(cls: type[M]) -> type[M]:
@@ -95,7 +93,7 @@ def decode_message(data: bytes | memoryview, *, max_bytes: int = FRAME_MAX_BYTES
     return found
 
 
-def message_from(kind: type[M], fields: dict[str, Any]) -> M:
+def message_from[M: "Message"](kind: type[M], fields: dict[str, Any]) -> M:
     """Build a message of a given class from plain data that did not arrive as msgpack.
 
     Raises:

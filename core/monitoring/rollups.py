@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.runs import JobKey
     from callboard.core.records import MinuteEntry
 
-Row = TypeVar("Row", bound=tuple[float, ...])
 
 NAMES_MAX: Final = 100
 """The most job types, queues, keys and nodes, each, that one entry lists. Fewer if their names are very long."""
@@ -321,7 +320,7 @@ def _are_counts(numbers: Iterable[object]) -> bool:
     return all(type(one) is int and one >= 0 for one in numbers)
 
 
-def _named(found: Any, make: Callable[[Sequence[int]], Row], columns: int) -> dict[str, Row]:
+def _named[Row: tuple[float, ...]](found: Any, make: Callable[[Sequence[int]], Row], columns: int) -> dict[str, Row]:
     if not isinstance(found, dict):
         raise CodecError("not numbers by name")
     return {name: make(row) for name, row in rows_in(cast("dict[object, object]", found), columns)}

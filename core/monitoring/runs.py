@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.monitoring.minutes import OTHERS, QUEUES_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-K = TypeVar("K")
 
 SHORTEST_S: Final = 0.005
 """The resolution of durations. A pool samples its running jobs no more often than this."""
@@ -121,7 +120,7 @@ class Runs:
         self.longest_wait_s = max(self.longest_wait_s, other.longest_wait_s)
 
 
-def add_up(counts: dict[K, int], more: Mapping[K, int]) -> None:
+def add_up[K](counts: dict[K, int], more: Mapping[K, int]) -> None:
     """Add `more` to `counts` in place."""
     for key, number in more.items():
         counts[key] = counts.get(key, 0) + number
@@ -135,7 +134,7 @@ def all_runs(many: Iterable[Runs]) -> Runs:
     return whole
 
 
-def grouped(rows: Iterable[tuple[K, Runs]]) -> dict[K, Runs]:
+def grouped[K](rows: Iterable[tuple[K, Runs]]) -> dict[K, Runs]:
     """Sum statistics by key, without changing the inputs."""
     found: dict[K, Runs] = {}
     for key, runs in rows:

@@ -63,7 +63,7 @@ def as_taken(value: Any, annotation: Any = None) -> Any:
     if isinstance(value, list):
         items: list[Any] = value  # pyright: ignore[reportUnknownVariableType]  # of any type
         kind, kinds = _of_items(annotation, len(items))
-        return kind(map(as_taken, items, kinds))
+        return kind(map(as_taken, items, kinds, strict=False))
     if isinstance(value, dict):
         inner = next((args[1] for origin, args in _shapes(annotation) if origin in MAPS and args[1:]), None)
         found = {key: as_taken(one, inner) for key, one in cast("dict[str, Any]", value).items()}
@@ -128,7 +128,7 @@ def _if_it_fits(value: Any, annotation: Any) -> Any:
         return value
     try:
         ZonedPacker(exact=True).pack(made)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return made
     return value  # a TypedDict would only have dropped keys
 

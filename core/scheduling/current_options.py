@@ -98,7 +98,7 @@ def _declared_in(data: bytes) -> tuple[Declared, ...]:
         found = msgspec.convert(decode(data), tuple[Declared, ...])
         for one in found:
             check_options(one.spec.options, (*STORED, *CARRIED))
-    except (CodecError, InvalidArgument, msgspec.ValidationError):
+    except CodecError, InvalidArgument, msgspec.ValidationError:
         return ()
     return found
 

@@ -313,7 +313,7 @@ def cancel(store: JobStore, job_id: str) -> CancelResult:
         key = kept[0].list_name
         try:
             _take_out(store, key, job_id, pushes=True)
-        except (CodecError, QueueFull):
+        except CodecError, QueueFull:
             if _take_out(store, key, job_id, pushes=False):
                 return CancelResult.CANCELLED
     return store.cancel(job_id)

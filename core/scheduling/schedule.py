@@ -192,7 +192,7 @@ def overdue(row: ScheduleRow, now_ms: int) -> tuple[NewJob, ...]:
         while steps := due(row, now_ms).steps:
             jobs += [job for step in steps if step.fires for job in tick_jobs(row, step.tick_ms)]
             row = row._replace(last_tick_ms=steps[-1].tick_ms)
-    except (InvalidSchedule, CodecError):
+    except InvalidSchedule, CodecError:
         return ()
     return tuple(jobs)
 

@@ -78,7 +78,7 @@ def unpack_options(data: bytes) -> BatchOptions | None:
         return None
     try:
         found: Any = unpackb(data)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None
     match found:
         case [

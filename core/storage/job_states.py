@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.core.records import JobState
 
-T = TypeVar("T")
 
 IDS_MAX: Final = 1_000
 """The maximum number of ids in one store call."""
@@ -23,7 +22,7 @@ class StateReader(Protocol):
         ...
 
 
-def in_parts(items: Sequence[T], size: int = IDS_MAX) -> Iterator[Sequence[T]]:
+def in_parts[T](items: Sequence[T], size: int = IDS_MAX) -> Iterator[Sequence[T]]:
     """Split ids or other items into chunks of `size`, keeping their order."""
     return (items[start : start + size] for start in range(0, len(items), size))
 

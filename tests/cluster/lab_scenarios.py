@@ -3,10 +3,9 @@
 import signal
 import sys
 import time
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import lab_app as app
 import old_version
@@ -18,6 +17,9 @@ from lab_servers import SENTINEL_PORT, WAIT_S, answers, ask_redis, http_json, sq
 import callboard
 from callboard.core.config import SESSION_TTL_S
 from callboard.messages import AskStatus
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 OUTAGE_S = SESSION_TTL_S + 2
 

@@ -39,7 +39,7 @@ def answers(ask, what):
     def attempt():
         try:
             return ask()
-        except (OSError, psycopg.OperationalError, redis.RedisError):
+        except OSError, psycopg.OperationalError, redis.RedisError:
             return None
 
     return eventually(attempt, WAIT_S, what)

@@ -42,9 +42,9 @@ class Job:
     serial: str | None = None
     between: str | None = None
     gap_s: float = 0.0
-    follows: "Job | None" = field(default=None, repr=False)
-    parent: "Job | None" = field(default=None, repr=False)
-    children: "list[Job]" = field(default_factory=list, repr=False)
+    follows: Job | None = field(default=None, repr=False)
+    parent: Job | None = field(default=None, repr=False)
+    children: list[Job] = field(default_factory=list, repr=False)
 
     @property
     def expired_s(self):
@@ -83,7 +83,7 @@ class Event:
     sent_s: float
     at_s: float
     jobs: list[Job] = field(default_factory=list)
-    node: "Node | None" = field(default=None, repr=False)
+    node: Node | None = field(default=None, repr=False)
     slots: int = 0
 
 

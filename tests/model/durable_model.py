@@ -397,7 +397,7 @@ class Model:
         count = self.effect(job, f"hook commits {run.seen}")
         try:
             self.point(job, "returned", str(count))
-        except (Error, Stop):
+        except Error, Stop:
             self.credit_progress(job)
             return run.stop
         if job.code.hook == "fails" and count == 1:
@@ -500,7 +500,7 @@ class Model:
             case programs.Finally():
                 try:
                     self.block(job, statement.body, suffix)
-                except (Error, Stop):
+                except Error, Stop:
                     self.clean_up(job, statement, suffix)
                     raise
                 self.clean_up(job, statement, suffix)

@@ -10,7 +10,6 @@ import signal
 import subprocess
 import sys
 from contextlib import contextmanager
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kit import ROOT
@@ -18,6 +17,7 @@ from servers.packages import cache
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
 DJANGOS = ("5.2", "6")
 SITE = ROOT / "tests/integration/django/django_site"

@@ -38,7 +38,7 @@ def _install(lock: str, python: Path) -> None:
     what = "--quiet", "--require-hashes", "-r", ROOT / "requirements" / f"{lock}.txt"
     try:
         _run(Path(sys.executable).with_name("uv"), "pip", "install", "--python", python, *what)
-    except (OSError, AssertionError):
+    except OSError, AssertionError:
         _run(sys.executable, "-m", "pip", "--python", python, "install", *what)
 
 

@@ -35,7 +35,7 @@ class OnlyChosen:
         return [] if f"{collector.nodeid}::{name}" in self._functions_left_out else None
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_generate_tests(self, metafunc: pytest.Metafunc) -> Generator[None, None, None]:
+    def pytest_generate_tests(self, metafunc: pytest.Metafunc) -> Generator[None]:
         yield
         function = metafunc.definition.nodeid
         metafunc._calls = [call for call in metafunc._calls if f"{function}[{call.id}]" not in self._left_out]

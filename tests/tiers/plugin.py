@@ -44,7 +44,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(wrapper=True)  # around -k and -m, which must not change the case that stands for a function
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None, None, None]:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
     choice = config.stash.get(CHOICE, None)
     known = {case.id: tier for case, tier in choice.tiers.items()} if choice else {}
     # Also in a fork some can be new: at a second collection, pytest escapes an id with a backslash once more.

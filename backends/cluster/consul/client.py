@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import json
 import socket
 import threading
@@ -20,6 +19,7 @@ from urllib3.connectionpool import HTTPConnectionPool, HTTPSConnectionPool
 from urllib3.exceptions import MaxRetryError, NewConnectionError
 
 from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.core.definitions.signatures import signature_of
 from callboard.core.errors import ClusterUnavailable
 
 from .address import parse_address
@@ -97,7 +97,7 @@ class ConsulClient:
 
     def _client(self, host: str, port: int, timeout_s: float, connections: int) -> Any:
         """Create the HTTP client of either Consul library. This layer reads no environment variables."""
-        known = inspect.signature(HTTPClient.__init__).parameters
+        known = signature_of(HTTPClient.__init__).parameters
         timeout = "connections_timeout" if "connections_timeout" in known else "timeout"
         cert, key = self.address.cert, self.address.key
         client: Any = HTTPClient(

@@ -222,7 +222,7 @@ def row_of(found: dict[str, Any]) -> KeyValue | None:
                 return KeyValue(
                     base64.b64decode(value or "", validate=True), index, session if isinstance(session, str) else ""
                 )
-            except (binascii.Error, ValueError):
+            except binascii.Error, ValueError:
                 return None
         case _:
             return None

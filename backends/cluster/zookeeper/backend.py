@@ -108,7 +108,7 @@ class ZookeeperCluster(ClusterBase):
             raise emptied()
         names = listed[0][:NODES_MAX]
         found = self._main.ask(*(get(f"{folder}/{name}") for name in names))
-        return by_name(map(_info_of, names, found))
+        return by_name(map(_info_of, names, found, strict=False))
 
     # Locks
 

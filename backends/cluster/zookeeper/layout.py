@@ -97,7 +97,7 @@ def read_grant(found: Any) -> Grant | None:
                 number = number or stat.czxid
             case _:
                 return None
-    except (CodecError, TypeError, ValueError):
+    except CodecError, TypeError, ValueError:
         return None
     if not stat.ephemeralOwner or not _NONCE.match(nonce) or not 0 < number < NUMBER_MAX:
         return None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 from kazoo.exceptions import (  # type: ignore[import-untyped]  # kazoo has no types
     BadVersionError,
@@ -35,9 +35,9 @@ __all__ = [
     "sync",
 ]
 
-Request: TypeAlias = Callable[[Any], Any]
+type Request = Callable[[Any], Any]
 """A function that calls kazoo's client and returns its async result."""
-Watch: TypeAlias = Callable[[object], None]
+type Watch = Callable[[object], None]
 
 ANSWERS: tuple[type[Exception], ...] = (
     NoNodeError,

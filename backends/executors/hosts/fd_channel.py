@@ -58,5 +58,5 @@ class FdChannel:
             return self.receive(socket.MSG_DONTWAIT)
         except BlockingIOError:
             return []
-        except (OSError, CodecError):
+        except OSError, CodecError:
             return None

@@ -97,7 +97,7 @@ def _process(pid: str) -> Process | None:
         fields = tail.split()
         parent, group, session = map(int, fields[1:4])
         dead = fields[0] == b"Z" and int(fields[17]) <= 1  # else its first thread has ended, and others run
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return Process(int(pid), parent, group, session, head.partition(b"(")[2], dead)
 

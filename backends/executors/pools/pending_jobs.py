@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from itertools import dropwhile
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.execution.placement import UNKNOWN, Need
 from callboard.core.execution.prefetch import HELD_MAX
@@ -26,7 +26,7 @@ SUSPECT_S: Final = 0.2
 PASSING_S: Final = 1.0
 """The time for which jobs with keys may pass a job. It waits in this pool, while others may have slots."""
 
-Waiting: TypeAlias = "tuple[AssignedRange, float, float]"
+type Waiting = tuple[AssignedRange, float, float]
 """Jobs for a worker process, with what each is expected to take and its time limit, in seconds."""
 
 

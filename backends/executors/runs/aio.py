@@ -202,5 +202,5 @@ def run_loop(loop: asyncio.AbstractEventLoop) -> None:
     """Run the loop until it is stopped. A task's SystemExit also stops it, but is meant for that task's awaiter."""
     try:
         loop.run_forever()
-    except (SystemExit, KeyboardInterrupt):
+    except SystemExit, KeyboardInterrupt:
         traceback.print_exc(file=sys.stderr)  # a task that a job started and did not wait for

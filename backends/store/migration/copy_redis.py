@@ -6,7 +6,7 @@ import secrets
 from collections import Counter
 from contextlib import contextmanager
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store.redis.part import HALF_COPIED, SCHEMA, check_schema, pack_arguments
 from callboard.backends.store.redis.sessions import pack_info, pack_pools, view
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 
     from .records import StoredBatch
 
-_T = TypeVar("_T")
 _PAGE_BATCHES: Final = 500
 _PAGE_VALUES: Final = 50
 """Small, because an entry or a change feed record can be a megabyte."""
@@ -241,7 +240,7 @@ class CopiedRedis:
         key = f"notes:{kind}"
         return (self._decoded(key, _entry, *field, kind) for field in self._keys.fields(key, _PAGE_VALUES))
 
-    def _decoded(self, key: str, decode: Callable[..., _T], field: str, *values: object) -> _T:
+    def _decoded[T](self, key: str, decode: Callable[..., T], field: str, *values: object) -> T:
         try:
             return decode(field, *values)
         except UNREADABLE as error:

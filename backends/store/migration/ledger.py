@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 import msgspec
 
@@ -29,10 +29,9 @@ PROGRESS: Final = "progress of running jobs"
 WRITE_MAX_BYTES: Final = 4 << 20
 WRITE_MAX_ENTRIES: Final = 2_000
 UNREADABLE: Final = (CodecError, InvalidArgument, AttributeError, LookupError, OverflowError, TypeError, ValueError)
-_T = TypeVar("_T")
 
 
-class Entry(NamedTuple, Generic[_T]):
+class Entry[T](NamedTuple):
     """One item of the old format.
 
     Attributes:
@@ -41,17 +40,17 @@ class Entry(NamedTuple, Generic[_T]):
     """
 
     name: str
-    read: Callable[[], _T]
+    read: Callable[[], T]
 
 
-class Page(NamedTuple, Generic[_T]):
+class Page[T](NamedTuple):
     """The next entries of a part.
 
     Attributes:
         cursor: The position to continue from, in the reader's own format. Empty at the end.
     """
 
-    entries: Iterable[Entry[_T]]
+    entries: Iterable[Entry[T]]
     cursor: Sequence[Any] = ()
 
 

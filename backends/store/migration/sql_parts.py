@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from functools import partial
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from . import entries
 from .ledger import Entry, Page
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
 
 BATCH_MAX_ROWS: Final = 1_000
 BATCH_MAX_BYTES: Final = 16 << 20
-_T = TypeVar("_T")
 
 
 class Part(NamedTuple):
@@ -36,7 +35,7 @@ class Part(NamedTuple):
     read: Callable[[Link, Sequence[Any]], Page[Sequence[Put]]]
 
 
-class Rows(NamedTuple, Generic[_T]):
+class Rows[T](NamedTuple):
     """A reader of a table in key order, with one entry per row.
 
     Attributes:
@@ -50,9 +49,9 @@ class Rows(NamedTuple, Generic[_T]):
     key: tuple[str, ...]
     others: tuple[str, ...]
     large: tuple[str, ...]
-    make: Callable[..., _T]
+    make: Callable[..., T]
 
-    def read(self, link: Link, cursor: Sequence[Any]) -> Page[_T]:
+    def read(self, link: Link, cursor: Sequence[Any]) -> Page[T]:
         """Read the rows after the cursor, which holds text keys as bytes."""
         if not (rows := self.fetch(link, cursor)):
             return Page(())

@@ -312,7 +312,7 @@ def read_history(data: bytes) -> tuple[RunRecord, ...]:
         return ()
     try:
         return tuple(map(_run, _unpack(data)[-HISTORY_MAX:]))
-    except (ValueError, TypeError, AttributeError, LookupError, OverflowError, CodecError):
+    except ValueError, TypeError, AttributeError, LookupError, OverflowError, CodecError:
         return ()
 
 

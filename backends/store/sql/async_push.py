@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from callboard.core.errors import InvalidArgument
 
@@ -20,10 +20,8 @@ if TYPE_CHECKING:
 
     from callboard.backends.store_threads import StoreThreads
 
-T = TypeVar("T")
 
-
-async def within(given: object, operation: Callable[[LoopConnection], T], threads: StoreThreads) -> T:
+async def within[T](given: object, operation: Callable[[LoopConnection], T], threads: StoreThreads) -> T:
     """Call `operation` in a thread, within the transaction of the caller's connection.
 
     Args:
@@ -64,11 +62,11 @@ class _Loop:
         self._running: asyncio.Task[Any] | None = None
         self._cancelled = False
 
-    def wait(self, operation: Callable[[], Awaitable[T]]) -> T:
+    def wait[T](self, operation: Callable[[], Awaitable[T]]) -> T:
         """Run `operation` on the loop and wait for its result."""
         return asyncio.run_coroutine_threadsafe(self._run(operation), self._loop).result()
 
-    async def _run(self, operation: Callable[[], Awaitable[T]]) -> T:
+    async def _run[T](self, operation: Callable[[], Awaitable[T]]) -> T:
         if self._cancelled:
             self._cancelled = False  # only once, because the rollback still has to run
             raise asyncio.CancelledError

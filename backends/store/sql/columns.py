@@ -136,7 +136,7 @@ def unpack_queues(column: str) -> tuple[QueueShare, ...]:
     try:
         found: Sequence[tuple[object, object]] = json.loads(column)
         return tuple(QueueShare(str(queue), int(str(weight))) for queue, weight in found)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return ()
 
 

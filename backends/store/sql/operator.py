@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store import refusals
 from callboard.core.checks import seconds
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
     from .job_row import JobRow
 
-T = TypeVar("T")
 _Run = tuple[int, int, int]
 """A range as (pack, first, till)."""
 
@@ -305,7 +304,7 @@ def _set_paused(tx: Tx, queue: str, *, paused: bool) -> None:
     tx.topics.add("nodes")
 
 
-def _slices(
+def _slices[T](
     found: list[T], on_progress: ProgressCallback | None, jobs: Callable[[list[T]], int] = len
 ) -> Iterator[list[T]]:
     """Yield one chunk per transaction, reporting progress to `on_progress`."""

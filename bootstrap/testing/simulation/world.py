@@ -19,7 +19,7 @@ from .threads import Died, Threads
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-    Activity = Generator["Sleep | Wait | ServerCall", Any, None]
+    Activity = Generator["Sleep | Wait | ServerCall", Any]
 
 
 WALL_AT_START_S = 1_750_000_000.0

@@ -4,6 +4,7 @@ import math
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING
 
 import cluster_kit
 import pytest
@@ -11,7 +12,9 @@ from cluster_kit import ClusterRig, accepted, leads
 from kit import eventually
 
 from callboard.core.errors import ClusterUnavailable
-from callboard.core.records import Term
+
+if TYPE_CHECKING:
+    from callboard.core.records import Term
 
 rig = cluster_kit.rig
 

@@ -1,8 +1,9 @@
 """The history of weeks, on each store: minutes are folded once, read in few entries, and removed when they are old."""
 
+from typing import TYPE_CHECKING
+
 import pasts
 import pytest
-from storekit import Rig
 
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.monitoring.minutes import record_minute
@@ -10,6 +11,9 @@ from callboard.core.monitoring.rollups import DAY, HOUR, SCALES, WEEK, KeyUse
 from callboard.core.monitoring.runs import all_runs
 from callboard.core.monitoring.stored_periods import PERIOD, fold, read_folded
 from callboard.reads.periods import Periods, read_period
+
+if TYPE_CHECKING:
+    from storekit import Rig
 
 pytestmark = pytest.mark.store_agnostic
 

@@ -18,12 +18,12 @@ RUN_S = 200.0
 CHECKS_MIN = 30
 
 
-@pytest.mark.timeout(600)  # the first one may install Django 6
+@pytest.mark.timeout(600)  # the first one may install Django 5.2
 @pytest.mark.parametrize(
     ("django", "kind"),
     [
-        pytest.param("5.2", "sqlite", marks=pytest.mark.commit),
-        ("6", "sqlite"),
+        pytest.param("6", "sqlite", marks=pytest.mark.commit),
+        ("5.2", "sqlite"),
         *((django, "postgresql") for django in DJANGOS),
         ("5.2", "mysql"),
     ],

@@ -123,7 +123,7 @@ def test_each_order_is_sent_whoever_is_killed(name: str, request: pytest.Fixture
         try:
             while True:
                 orders.append(shop.order())
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return  # the server is gone
 
     with ExitStack() as ending:

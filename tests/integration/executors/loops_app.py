@@ -25,17 +25,6 @@ def leaves_one_running():
 
 
 @callboard.job(max_attempts=1)
-def closes_the_one_it_finds():
-    import asyncio
-
-    loop = asyncio.get_event_loop_policy().get_event_loop()
-    try:
-        return loop.run_until_complete(nothing())
-    finally:
-        loop.close()
-
-
-@callboard.job(max_attempts=1)
 def sets_a_closed_one():
     import asyncio
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
 import pytest
@@ -33,15 +32,6 @@ def test_the_next_jobs_do_not_notice(kind, job):
         for _ in range(2):
             result(rig, job)
             assert [result(rig, other) for other in AFTERWARDS] == ["awaited"] * 3
-
-
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="get_event_loop() no longer creates a loop")
-def test_a_plain_job_finds_a_loop_whoever_closed_the_last_one():
-    """In the main thread alone: elsewhere Python has none for plain code."""
-    with running("process", 1, app=(APP,)) as rig:
-        closes = "closes_the_one_it_finds"
-        jobs = [closes, closes, "awaits", closes, "runs", closes]
-        assert [result(rig, job) for job in jobs] == ["awaited"] * len(jobs)
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -16,13 +16,13 @@ import pytest
 from djangokit import environment, running
 from kit import ROOT, eventually, require
 from packaging.version import Version
-from servers.packages import Missing, Recipe, find
+from servers.condaforge import conda
+from servers.packages import Missing
 
 pytestmark = pytest.mark.slow
 
 FOLDERS = {"bootstrap": "callboard"} | {name: f"callboard/{name}" for name in ("core", "backends", "actors")}
-NEWER = {"3.13": "trixie", "3.14": "forky"}
-"""Pythons that Debian has in later releases."""
+NEWEST = "3.15"
 IMPORT_ALL = """
 import django, importlib, pkgutil, callboard
 from django.conf import settings
@@ -141,11 +141,9 @@ def test_app_missing_from_the_environment_is_reported(python: Path, tmp_path: Pa
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("release", NEWER)
-def test_a_newer_python_installs_it_and_runs_what_init_writes(release: str, wheel: Path, tmp_path: Path) -> None:
-    name = f"python{release}"
+def test_the_newest_python_installs_it_and_runs_what_init_writes(wheel: Path, tmp_path: Path) -> None:
     try:
-        base = find(Recipe(name, (name,), (name,), suite=NEWER[release], other=True))[name]
+        base = conda("python", NEWEST, "python")["python"]
     except Missing as error:
         require(None, str(error))
     env = environment(PYTHONPATH="")

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errors import InvalidArgument
 from callboard.core.text.printable import quoted
@@ -16,7 +16,6 @@ from callboard.core.text.printable import quoted
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-Text = TypeVar("Text", bound=str)
 _PLAIN: Final = re.compile(r"[A-Za-z0-9_.:@/+\- ]{0,255}\Z")
 _VALUE: Final = re.compile(r"\?(\d*)")
 _INT_MIN: Final = -(1 << 63)
@@ -143,7 +142,7 @@ def _chunks(texts: Sequence[str], glue: str, max_chars: int) -> list[str]:
     return [glue.join(part) for part in parts_within(texts, max_chars, len(glue))]
 
 
-def parts_within(texts: Sequence[Text], max_chars: int, glue_chars: int = 0) -> Iterator[Sequence[Text]]:
+def parts_within[Text: str](texts: Sequence[Text], max_chars: int, glue_chars: int = 0) -> Iterator[Sequence[Text]]:
     """Split texts into as few parts as `max_chars` allows."""
     begin = chars = 0
     for position, text in enumerate(texts):

@@ -231,7 +231,7 @@ class MariadbNotifier:
         """Send notifications. If the connection has died, keep them for the next one."""
         try:
             self._send(connection, topics)
-        except (MySQLError, OSError):
+        except MySQLError, OSError:
             with self._lock:
                 self._unsent.update(topics)
             raise

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from itertools import zip_longest
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qs, quote, unquote
 
 import psycopg
@@ -20,7 +20,6 @@ from callboard.backends.store.url_options import FALSE, TRUE, connection_limit_o
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import InvalidArgument, UnknownOption
 
-C = TypeVar("C", bound=psycopg.Connection[Any])
 _UNUSED: Final = frozenset(
     {
         "pgbouncer",
@@ -74,7 +73,7 @@ class PostgresqlAddress:
         """The schema of callboard's tables, or "" for the user's search path."""
         try:
             parts: dict[str, Any] = dict(conninfo_to_dict(url)) | instead
-        except (psycopg.ProgrammingError, UnicodeDecodeError):  # the latter from %FF, say
+        except psycopg.ProgrammingError, UnicodeDecodeError:  # the latter from %FF, say
             _refuse_unknown_options(url)
             raise InvalidArgument(
                 "the store's address can't be read: use postgresql://USER@HOST:PORT/DATABASE, with "
@@ -134,7 +133,7 @@ class PostgresqlAddress:
     def _password(self) -> dict[str, Any]:
         return {} if self._password_function is None else {"password": self._password_function()}
 
-    def connect(self, kind: type[C], **how: Any) -> C:
+    def connect[C: psycopg.Connection[Any]](self, kind: type[C], **how: Any) -> C:
         """Open a driver connection. Raises psycopg.Error, and StoreUnavailable for a failed password function."""
         columns = zip(Server._fields, zip(*self._order.servers, strict=True), strict=False)
         how |= {name: ",".join(column) for name, column in columns if any(column)}

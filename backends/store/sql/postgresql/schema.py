@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from contextlib import closing, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import psycopg
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from .address import PostgresqlAddress
 
 
-Connect: TypeAlias = "Callable[[], AbstractContextManager[psycopg.Connection[Any]]]"
+type Connect = Callable[[], AbstractContextManager[psycopg.Connection[Any]]]
 """A source of connections that are not in a transaction."""
 LONG_TIMEOUTS: Final = (
     "SET LOCAL lock_timeout = '30s'; SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0"

@@ -83,7 +83,7 @@ def visit(given: object, path: str, claim: str, busy_s: float) -> Generator[Call
     raw = _raw_of(given)
     try:
         if not raw.in_transaction:
-            if raw.isolation_level is None or getattr(raw, "autocommit", None) is True:  # from Python 3.12 on
+            if raw.isolation_level is None or getattr(raw, "autocommit", None) is True:
                 raise InvalidArgument("the connection is in no transaction, and in autocommit mode: begin one first")
             retry_busy(lambda: raw.execute("BEGIN IMMEDIATE"), path, busy_s)
         caller = CallerConnection(raw)

@@ -22,7 +22,7 @@ from callboard.core.records import JobState
 def pushes(store, job_id: str) -> bool:
     try:
         store.push([job(job_id)])
-    except (StoreUnavailable, StoreReset):
+    except StoreUnavailable, StoreReset:
         return False
     return True
 

@@ -31,7 +31,7 @@ def tried(call):
     """Return the call's result, or None while no server accepts writes."""
     try:
         return call()
-    except (StoreUnavailable, ClusterUnavailable):
+    except StoreUnavailable, ClusterUnavailable:
         return None
 
 

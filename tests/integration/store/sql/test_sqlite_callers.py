@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sqlite3
-import sys
 from contextlib import closing
 
 import pytest
@@ -11,12 +10,6 @@ from sqlitekit import edit, job, opened
 
 from callboard.core.errors import InvalidArgument, StoreUnavailable
 from callboard.core.records import JobState
-
-
-class Autocommit(sqlite3.Connection):
-    """Imitates `sqlite3.connect(autocommit=True)` of Python 3.12 and later: commit() does nothing."""
-
-    autocommit = True
 
 
 @pytest.fixture
@@ -31,14 +24,12 @@ def store(path):
 
 
 def test_a_connection_whose_commit_does_nothing_is_refused_and_locks_nobody_out(path, store):
-    options = {"autocommit": True} if sys.version_info >= (3, 12) else {"factory": Autocommit}
-    with closing(sqlite3.connect(path, **options)) as connection:
+    with closing(sqlite3.connect(path, autocommit=True)) as connection:
         with pytest.raises(InvalidArgument, match="begin one first"):
             store.push([job("a")], connection=connection)
         assert store.push([job("b")]).new == 1
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="sqlite3.connect(autocommit=) came with Python 3.12")
 def test_a_connection_that_is_always_in_a_transaction_will_do(path, store):
     with closing(sqlite3.connect(path, autocommit=False)) as connection:
         store.push([job("a")], connection=connection)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from enum import Enum, IntEnum
 from pathlib import Path
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, Protocol, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, Protocol, TypedDict
 from uuid import UUID, uuid4
 
 import pydantic
@@ -27,8 +27,6 @@ from callboard.core.records import NewJob
 from callboard.core.soft_warnings import log_once
 
 pytestmark = pytest.mark.filterwarnings("error")
-
-T = TypeVar("T")
 
 
 class Colour(Enum):
@@ -87,7 +85,7 @@ class Email(str):
 
 class Row(TypedDict):
     price: str
-    note: "NotRequired[str]"
+    note: NotRequired[str]
 
 
 class Lenient(Address, extra="ignore"): ...
@@ -122,7 +120,7 @@ class Shift:
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     content: T
 
 
