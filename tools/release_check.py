@@ -53,7 +53,6 @@ WEEKLY = (
     Step("more-seeds", "simulate SEEDS=100", 10),
     Step("day", "day", 30),
     Step("apps", "apps", 25),
-    Step("middle-pythons", f"pythons ARGS='{' '.join(PYTHONS[1:-1])}'", 21),
     Step("lowest-ci", "lowest TIER=ci", 20),
     Step("lowest-slow", "lowest TIER='slow or weekly'", 30),
 )

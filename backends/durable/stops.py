@@ -88,7 +88,7 @@ def raise_stop(error: Exception) -> NoReturn:
 
         if (task := asyncio.current_task()) is not None:  # else asyncio may log that nobody has seen the error
             task.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
-            # For any other error, a task group of Python 3.13 would cancel the job's cleanup, too.
+            # For any other error, a task group would cancel the job's cleanup, too.
             if task.cancelling() and task is not main_task.get() and type(error) is TimeLimitExceeded:
                 raise asyncio.CancelledError
     raise as_stopped(error) from None

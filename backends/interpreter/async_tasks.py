@@ -1,4 +1,4 @@
-"""Inspection of what a job's asyncio tasks wait for. asyncio has no public API for that before Python 3.14."""
+"""Inspection of what a job's asyncio tasks wait for."""
 
 from __future__ import annotations
 
@@ -259,6 +259,6 @@ def mute_error(future: asyncio.Future[Any]) -> None:
 
 
 def mute_shield(task: Task) -> None:
-    """Keep `asyncio.shield` of Python 3.14 from logging the error with which an unwound task ends."""
+    """Keep `asyncio.shield` from logging the error with which an unwound task ends."""
     if (log := getattr(asyncio.tasks, "_log_on_exception", None)) is not None:
         task.remove_done_callback(log)

@@ -105,7 +105,7 @@ def _run_with_django(awaitable: Awaitable[Any], context: Context) -> _Outcome:
 def close_loops() -> None:
     """Close this process's loops, and cancel the tasks that jobs have left in them."""
     for runner in _idle_by_pid.pop(os.getpid(), []):
-        loop = runner.get_loop()  # not Runner.close, which starts a thread: Python 3.12 refuses that at exit
+        loop = runner.get_loop()  # not Runner.close, which starts a thread: Python refuses that at exit
         if tasks := [task for task in asyncio.all_tasks(loop) if task.cancel()]:
             loop.run_until_complete(asyncio.wait(tasks))
         loop.run_until_complete(loop.shutdown_asyncgens())

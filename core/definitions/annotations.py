@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import operator
+import re
 import types
 import typing
 from collections import abc
@@ -42,6 +43,7 @@ BATCHED_MARK: Final = "__callboard_batched__"
 """The attribute of a function that returns one element of the list that its annotation names."""
 _ANYTHING: Final = (Any, object, inspect.Parameter.empty)
 _SCALARS: Final = (None, *(kinds[0] for kinds in PLAIN.values()), *_ANYTHING)
+_OLDER_WORDS: Final = re.compile(r"typing\.(Optional|Union)\[|(?<=pathlib)\._local")
 Choices = tuple[tuple[str, frozenset[object]], ...]
 """Arguments that are annotated with `Literal`, each with its allowed values."""
 
@@ -216,6 +218,16 @@ def label(member: Any) -> str:
     if typing.get_origin(member) in converters:  # the text of its parameters changes with its library's version
         member = typing.get_origin(member)
     return member.__qualname__ if isinstance(member, type) and not typing.get_args(member) else str(member)
+
+
+def has_label(member: Any, stored: str) -> bool:
+    """Return True if a stored name is this type's. Before Python 3.14, unions and paths within it read otherwise."""
+    own = label(member)
+    return own == stored or (_OLDER_WORDS.search(stored) is not None and _words(own) == _words(stored))
+
+
+def _words(name: str) -> list[str]:
+    return [word for word in re.findall(r"\w+", _OLDER_WORDS.sub("", name)) if word not in ("None", "NoneType")]
 
 
 def _name(member: Any) -> str:

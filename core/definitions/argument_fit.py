@@ -8,7 +8,7 @@ from dataclasses import fields, is_dataclass
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, get_origin
 
-from callboard.core.definitions.annotations import AS_ANNOTATED, KNOWN, LITERAL, label, members
+from callboard.core.definitions.annotations import AS_ANNOTATED, KNOWN, LITERAL, has_label, label, members
 from callboard.core.definitions.signature_compat import AS, FIELD, JUST, POSITIONAL
 from callboard.core.definitions.signatures import signature_of
 
@@ -54,7 +54,7 @@ def lacking(callee: Callee, annotations: Annotations, calls: InnerCall | None, b
         if need := _misfit(callee.signature, {*given, *body.inputs, *first}):
             return need
     for name, kind in body.types.items():
-        kinds = [one for one in members(annotations.types.get(name)) if kind in (AS_ANNOTATED, label(one))]
+        kinds = [one for one in members(annotations.types.get(name)) if kind == AS_ANNOTATED or has_label(one, kind)]
         if kinds in ([], [None]):
             return f"{name}{AS}{kind}"
         value = given.get(name)

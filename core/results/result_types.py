@@ -9,7 +9,7 @@ import typing
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from callboard.core.definitions.annotations import LISTS, MAPS, is_non_plain, label, members
+from callboard.core.definitions.annotations import LISTS, MAPS, has_label, is_non_plain, label, members
 from callboard.core.definitions.time_zones import ZonedPacker
 from callboard.core.errors import CodecError
 from callboard.core.execution.result import Packed, packed_in
@@ -93,7 +93,7 @@ def _taken(one: Packed, annotation: Any) -> Any:
     own = "the receiving parameter is annotated with"
     if _return_type(one) is None:
         return _made(one, annotation, own)
-    if any(label(member) == one.label for member in members(annotation)):
+    if any(has_label(member, one.label) for member in members(annotation)):
         with suppress(CodecError):  # it may be another type of that name
             return _made(one, annotation, own)
     given = _UNKNOWN

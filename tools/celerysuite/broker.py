@@ -53,8 +53,7 @@ def fetched() -> Path:
             ],
             check=True,
         )
-        # Before Python 3.11.4, tarfile can't keep an archive within its folder.
-        subprocess.run(["tar", "--no-same-owner", "-xzf", f"celery-{VERSION}.tar.gz"], cwd=build, check=True)  # noqa: S603, S607
+        shutil.unpack_archive(build / f"celery-{VERSION}.tar.gz", build)
     return source
 
 

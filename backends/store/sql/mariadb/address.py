@@ -92,7 +92,7 @@ class MariadbAddress(NamedTuple):
             raise StoreUnavailable(
                 f"job store {self.name}: the certificates of its address can't be read: {error}", cause=error
             ) from error
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13's default refuses what MySQL generates
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python's default refuses what MySQL generates
         context.check_hostname = self.ssl_mode == "verify_identity"
         if self.ssl_mode == "required":
             context.verify_mode = ssl.CERT_NONE

@@ -23,7 +23,7 @@ type Json = str | int | list[Json] | dict[str, Json]
 def failed(error: callboard.JobFailed, order: Order, note: Message | None = None) -> None: ...
 
 
-@callboard.job(name="lazy.total", unique="{order.price}", on_failure=failed)
+@callboard.job(name="lazy.total", on_failure=failed)
 def total(order: Order, note: Message | None = None) -> Decimal:
     del note
     return 2 * order.price
