@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgpack
 
-from callboard.core.codec import FRAME_MAX_BYTES, SMALL, decode, encode, refuse_huge, unpackb
+from callboard.core.codec import FRAME_MAX_BYTES, SMALL, decode, encode, refuse_huge
 from callboard.core.definitions.annotations import AS_ANNOTATED, check_plain
 from callboard.core.definitions.inputs import Input, inputs_of
 from callboard.core.definitions.options import CARRIED, JobOptions, retry_delays_of
@@ -319,23 +319,25 @@ def may_have_tags(body: bytes) -> bool:
 
 def with_tags(body: bytes, tags: Sequence[str]) -> bytes:
     """Return a body that this process has encoded, with these tags in place of its own. Raises PayloadTooLarge."""
-    return encode({**unpackb(body), "t": list(tags)}, what="a job with its parent's tags", flat=True)
+    return encode({**msgpack.unpackb(body), "t": list(tags)}, what="a job with its parent's tags", flat=True)
 
 
 def with_options(body: bytes, options: JobOptions) -> bytes:
     """Return a valid body with these options in place of those that it carries. Raises PayloadTooLarge."""
-    kept = {key: value for key, value in unpackb(body).items() if key not in _OPTIONS and key not in {"L", "P", "H"}}
+    kept = {
+        key: value for key, value in msgpack.unpackb(body).items() if key not in _OPTIONS and key not in {"L", "P", "H"}
+    }
     return encode({**kept, **carried(options)}, what="a job with its options", flat=True)
 
 
 def as_fork(body: bytes) -> bytes:
     """Return a valid body with the flag of a fork. Raises PayloadTooLarge."""
-    return encode({**unpackb(body), "f": True}, what="a fork", flat=True)
+    return encode({**msgpack.unpackb(body), "f": True}, what="a fork", flat=True)
 
 
 def is_fork(body: bytes) -> bool:
     """Return True if a valid body has the flag of a fork."""
-    return "f" in unpackb(body)
+    return "f" in msgpack.unpackb(body)
 
 
 def retry_delays_in(body: bytes) -> tuple[float, ...] | None:
@@ -353,7 +355,7 @@ def plain_arguments(body: bytes) -> dict[str, Any] | None:
     if len(body) > _SHORT_BYTES or body[:3] != _PLAIN:
         return None
     try:  # msgpack bounds each length by the input's size, which is within all limits
-        found: Any = unpackb(body[3:], timestamp=3, ext_hook=_no_extension)
+        found: Any = msgpack.unpackb(body[3:], timestamp=3, ext_hook=_no_extension)
     except ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException:
         return None  # read_body reports the error
     return found if type(found) is dict else None  # pyright: ignore[reportUnknownVariableType]  # by name

@@ -13,7 +13,7 @@ import msgspec
 
 from callboard.backends.store.refusals import StoreClosed
 from callboard.core import errors
-from callboard.core.codec import SMALL, unpackb
+from callboard.core.codec import SMALL
 from callboard.core.errors import CodecError, PushOutcomeUnknown, QueueError, StoreError, Unserialisable, in_words
 from callboard.core.kv import values
 from callboard.core.kv.groups import shared_keys
@@ -136,7 +136,7 @@ def frame(*parts: object) -> bytes:
 def decode(body: bytes | memoryview) -> Any:
     """Decode a frame's body, with tuples for lists. Raises CodecError."""
     try:
-        return unpackb(
+        return msgpack.unpackb(
             body,
             use_list=False,
             strict_map_key=False,

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgpack
 
-from callboard.core.codec import unpackb
 from callboard.core.records import RESULT_TTL_S, Backoff, NewBatch, NewJob, NewJobs, UniqueUntil
 from callboard.core.storage.ids import BATCH_SPAN, FLOW_NAME, ids_from
 
@@ -77,7 +76,7 @@ def unpack_options(data: bytes) -> BatchOptions | None:
     if len(data) > OPTIONS_MAX_BYTES:
         return None
     try:
-        found: Any = unpackb(data)
+        found: Any = msgpack.unpackb(data)
     except ValueError, TypeError:
         return None
     match found:

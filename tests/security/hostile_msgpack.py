@@ -1,4 +1,4 @@
-"""Feeds hostile frames to each decoder under a memory cap, and prints msgpack's version. A MemoryError ends it."""
+"""Feeds hostile frames to each decoder under a memory cap. A MemoryError ends it."""
 
 import resource
 from pathlib import Path
@@ -46,4 +46,3 @@ for last in (b"\xa1\xff", b"\xd4\x07\x00", b"\x81\x80\x00", b"\xd4\xff\x00"):
             refuses(decoder, b"\x91\x92" + WIDE + last)
 
 assert codec.decode(codec.encode({"still": ["works", 1]})) == {"still": ["works", 1]}
-print(*msgpack.version, sep=".")  # noqa: T201 - for the test

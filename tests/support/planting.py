@@ -12,6 +12,8 @@ from types import FunctionType, MethodType
 import pytest
 from kit import ROOT
 
+from callboard.core.definitions.signatures import signature_of
+
 
 class CheckedPatch(pytest.MonkeyPatch):
     """A patch that refuses a function which can't stand for the one that it replaces."""
@@ -27,7 +29,7 @@ def check_fits(original, mutant):
     if not (inspect.isfunction(original) and isinstance(mutant, FunctionType | MethodType)):
         return
     stale = f"{mutant.__qualname__} no longer fits {original.__qualname__}"
-    assert _takes_arguments_of(original, mutant), f"{stale}{inspect.signature(original)}"
+    assert _takes_arguments_of(original, mutant), f"{stale}{signature_of(original)}"
     used = {one.argval for one in dis.get_instructions(mutant) if one.opname.endswith(("_ATTR", "_METHOD"))}
     gone = [name for name in used if re.match(r"_[^_]", name) and name not in private_names()]
     assert not gone, f"{stale}: the source has no {gone}"
@@ -35,13 +37,13 @@ def check_fits(original, mutant):
 
 def _takes_arguments_of(original, mutant):
     """Return whether the mutant takes all arguments, with the optional ones given either by position or by name."""
-    parameters = inspect.signature(original).parameters.values()
+    parameters = signature_of(original).parameters.values()
     positional = [one for one in parameters if one.kind <= Parameter.POSITIONAL_OR_KEYWORD]
     named = [one for one in parameters if one.kind is Parameter.KEYWORD_ONLY]
     required = sum(one.default is Parameter.empty for one in positional)
     for count in range(required, len(positional) + 1):
         try:
-            inspect.signature(mutant).bind(*positional[:count], **{one.name: one for one in positional[count:] + named})
+            signature_of(mutant).bind(*positional[:count], **{one.name: one for one in positional[count:] + named})
         except TypeError:
             continue
         return True

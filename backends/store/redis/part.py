@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgpack
 
 from callboard.backends.store import refusals
-from callboard.core.codec import SMALL, unpackb
+from callboard.core.codec import SMALL
 from callboard.core.errors import (
     QueueFull,
     StoreError,
@@ -232,7 +232,7 @@ def run_script(
     answer = call_script(client, lua_script, pack(*how, *keys_of(key), *arguments), meanwhile, answer_s, wait)
     parts: list[Any] = answer if isinstance(answer, list) and answer else [answer]
     try:
-        found = unpackb(parts[0], raw=True, strict_map_key=False)
+        found = msgpack.unpackb(parts[0], raw=True, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException, msgpack.StackError) as error:
         raise no_answer(client, lua_script, error) from error
     if not isinstance(found, list) or len(found) < 2 or not isinstance(found[1], int):  # noqa: PLR2004 - see base.lua

@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Any, Final
 import msgpack
 
 from callboard.core.caches import transient_cache
-from callboard.core.codec import unpackb
 from callboard.core.error_record import encode_error
 from callboard.core.errors import CodecError, StoreError
 from callboard.core.execution.run_entries import progress_in
@@ -335,7 +334,7 @@ def _run(fields: Any) -> RunRecord:
 def _unpack(data: bytes) -> Any:
     """Decode msgpack from a script. Its strings are bytes."""
     try:
-        return unpackb(data, raw=True, strict_map_key=False)
+        return msgpack.unpackb(data, raw=True, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException, msgpack.StackError) as problem:
         raise CodecError(f"it was not encoded by a callboard script: {problem}", cause=problem) from problem
 

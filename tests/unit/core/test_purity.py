@@ -11,6 +11,7 @@ from kit import ROOT
 PURE = {
     "__future__",
     "abc",
+    "annotationlib",
     "array",
     "ast",  # parses a given text
     "base64",
