@@ -67,7 +67,7 @@ def lay_out(folder: Path, files: dict[str, bytes]) -> None:
 
 def unpack(folder: Path, release: str = FIRST) -> dict[str, str]:
     """Lay it out in a folder; the variables of a process that is to import it."""
-    lay_out(folder, packed(release))
+    lay_out(folder, packed(release) | {"sitecustomize.py": (HERE / "old_sitecustomize.py").read_bytes()})
     return {"PYTHONPATH": str(folder)}
 
 
