@@ -45,8 +45,7 @@ _NO_SUCH_PID: Final = 87
 _TIME_OF_DAY: Final = 3
 _CONSOLE_CLOSES: Final = 2
 
-boot_ns: Final[Callable[[], int]] = time.perf_counter_ns
-"""time.monotonic has steps of 16 ms before Python 3.13."""
+boot_ns: Final[Callable[[], int]] = time.monotonic_ns
 
 
 class _Times(ctypes.Structure):

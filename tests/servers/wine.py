@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import platform
+import re
 import shutil
 import struct
 import subprocess
@@ -23,8 +24,8 @@ from servers.packages import Missing, cache, install_once, locked, run
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-VERSION = "3.11"
-"""Later ones ask for what Wine 8 lacks."""
+VERSION = (ROOT / ".python-version").read_text().strip()
+"""The one that the lock is made for."""
 LOCK = ROOT / "requirements" / "windows.txt"
 VENV = r"C:\my project\.venv"
 """With a space, as in C:\\Users\\Ada Lovelace."""
@@ -68,6 +69,19 @@ def _forwarder(name: str, target: str) -> bytes:
     )
     section = struct.pack("<8s4I12xI", b".edata", size, at, size, size, 0x4000_0040)
     return (file + image + section).ljust(size, b"\0") + exports.ljust(size, b"\0")
+
+
+def _use_fallbacks(python: Path) -> None:
+    """Have the standard library do without two functions that Wine 8.0 lacks: it aborts whoever calls them.
+
+    `_wmi` calls VariantToString, for `platform`, and copying a file calls CopyFile2. A sitecustomize would not do,
+    since pip hides it with its own while it builds a package.
+    """
+    (python / "DLLs" / "_wmi.pyd").unlink()
+    for module in (python / "Lib" / "shutil.py", python / "Lib" / "pathlib" / "_os.py"):
+        source = module.read_bytes()
+        module.unlink()  # it may be a hard link into micromamba's cache
+        module.write_bytes(re.sub(rb"""hasattr\(_winapi, ["']CopyFile2["']\)""", b"False", source))
 
 
 class Windows:
@@ -184,6 +198,7 @@ class Windows:
             )
         with self.booted():
             create(self.drive / "Python", f"python={VERSION}", "win-64")
+            _use_fallbacks(self.drive / "Python")
             self.must("winecfg", "-v", "win10")
             random = self.drive / "windows" / "system32" / "bcryptprimitives.dll"
             if not random.exists():  # Wine 8.0 has none; packages written in Rust need it: pydantic, watchfiles
