@@ -10,8 +10,8 @@ from pathlib import Path
 import venvs
 
 PEERS = Path(__file__).parent / "peers" / "node"
-OLDEST = 18
-"""Node.js that the pinned packages need."""
+OLDEST = 26
+"""As `engines` in peers/*/package.json."""
 _PINS = ("package.json", "package-lock.json")
 
 

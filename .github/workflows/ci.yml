@@ -22,6 +22,9 @@ jobs:
           fetch-depth: 0  # the upgrade tests run earlier releases
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-node@v4  # for the HTTP API's TypeScript client
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2  # for MySQL
         with:
           init-shell: none
