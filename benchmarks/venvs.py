@@ -8,29 +8,13 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-import shutil
 import subprocess
 import sys
-import tempfile
-from importlib import metadata
 from pathlib import Path
 
 PINS = Path(__file__).parent / "peers"
-OLDEST = {"oban": (3, 12)}
-"""Peers that need a newer Python than callboard does."""
-_NEWER = ("python3.14", "python3.13", "python3.12")
 _INSTALL_S = 600.0
 _OURS = "callboard"
-_COMPILE = (
-    "--quiet",
-    "--generate-hashes",
-    "--strip-extras",
-    "--allow-unsafe",
-    "--no-emit-index-url",
-    "--no-emit-trusted-host",
-    "--no-emit-find-links",
-    "--no-emit-options",
-)
 
 
 class Unavailable(Exception):
@@ -48,12 +32,12 @@ def python_of(name: str) -> Path:
     from servers.packages import install_once  # noqa: PLC0415 - from tests/, which places.py adds to the path
 
     pins = PINS / f"{name}.txt"
-    base = _base(name)
-    key = hashlib.sha256(f"{Path(base).resolve()}\n{_version(base)}\n".encode() + pins.read_bytes()).hexdigest()[:12]
+    python = f"{Path(sys.executable).resolve()}\n{sys.version_info[:2]}\n"
+    key = hashlib.sha256(python.encode() + pins.read_bytes()).hexdigest()[:12]
     home = cache() / f"{name}-{key}"
 
     def install() -> None:
-        run([base, "-m", "venv", str(home)])
+        run([sys.executable, "-m", "venv", str(home)])
         # The pins have all that is needed; pip would look for `psycopg[pool]` among them, which stands there as two.
         run(
             [
@@ -87,27 +71,6 @@ def versions(python: Path) -> dict[str, str]:
     return dict(line.replace("_", "-").split() for line in run([str(python), "-c", code]).splitlines())
 
 
-def _base(name: str) -> str:
-    oldest = OLDEST.get(name, (3, 11))
-    if sys.version_info >= oldest:
-        return sys.executable
-    on_path = [found for each in _NEWER if (found := shutil.which(each))]
-    of_pyenv = sorted(map(str, Path.home().glob(".pyenv/versions/*/bin/python")), reverse=True)
-    for candidate in [*filter(None, [os.environ.get("BENCH_PYTHON", "")]), *on_path, *of_pyenv]:
-        try:
-            if _version(candidate) >= oldest:
-                return candidate
-        except Unavailable:
-            continue  # a program that stands for one which is not installed
-    least = ".".join(map(str, oldest))
-    raise Unavailable(f"needs Python {least} or later, and this machine has none (BENCH_PYTHON names one)")
-
-
-def _version(python: str) -> tuple[int, ...]:
-    code = "import sys; print(*sys.version_info[:2])"
-    return tuple(int(part) for part in run([python, "-c", code]).split())
-
-
 def run(command: list[str]) -> str:
     """Return a command's output. Raise Unavailable if it fails."""
     try:
@@ -127,26 +90,11 @@ def redacted_reason(text: str) -> str:
 
 def lock() -> None:
     """Pin all peers again, with hashes: `make lock` calls this."""
+    uv = str(Path(sys.executable).with_name("uv"))
+    command = [uv, "pip", "compile", "--quiet", "--generate-hashes", "--python", sys.executable, *sys.argv[1:]]
     for source in sorted(PINS.glob("*.in")):
-        base = _base(source.stem)
-        with tempfile.TemporaryDirectory() as folder:
-            python = Path(sys.executable)
-            if base != sys.executable:
-                run([base, "-m", "venv", folder])
-                python = Path(folder, "bin", "python")
-                run([str(python), "-m", "pip", "--quiet", "install", f"pip-tools=={metadata.version('pip-tools')}"])
-            run(
-                [
-                    str(python),
-                    "-m",
-                    "piptools",
-                    "compile",
-                    *_COMPILE,
-                    *sys.argv[1:],
-                    "--output-file",
-                    *map(os.path.relpath, (source.with_suffix(".txt"), source)),
-                ]
-            )  # the pins say where they come from
+        files = map(os.path.relpath, (source.with_suffix(".txt"), source))  # the pins say where they come from
+        run([*command, "--custom-compile-command", "make lock", "--output-file", *files])
 
 
 if __name__ == "__main__":

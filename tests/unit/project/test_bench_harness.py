@@ -662,14 +662,6 @@ def test_a_reason_is_the_last_line_without_addresses():
     assert venvs.redacted_reason("") == "it said nothing"
 
 
-def test_a_peer_that_can_not_be_had_says_why(monkeypatch, tmp_path):
-    for name in ("HOME", "PATH"):  # where other Pythons are looked for
-        monkeypatch.setenv(name, str(tmp_path))
-    monkeypatch.setitem(venvs.OLDEST, "oban", (99, 0))
-    with pytest.raises(venvs.Unavailable, match=r"needs Python 99.0 or later"):
-        venvs.python_of("oban")
-
-
 def test_sidekiq_is_left_out_with_a_word_where_ruby_is_missing(monkeypatch, tmp_path):
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(venvs.Unavailable, match="needs Ruby, and this machine has none"):
