@@ -18,7 +18,7 @@ jobs:
         ]
     runs-on: ubuntu-latest
     container:
-      image: python:3.11-bookworm  # the tests take their servers from Debian 12's packages
+      image: python:3.14-bookworm  # the tests take their servers from Debian 12's packages
       options: --init
     timeout-minutes: 240
     steps:
@@ -30,13 +30,9 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2  # for MySQL and other Pythons
         with:
           init-shell: none
-      - name: The Pythons of the applications
-        if: matrix.step == 'apps'
-        run: |
-          for version in 3.12 3.13; do
-            micromamba create --yes --prefix "/opt/python$version" --channel conda-forge "python=$version"
-            ln -s "/opt/python$version/bin/python$version" /usr/local/bin/
-          done
+      - uses: actions/setup-node@v4  # for the HTTP API's TypeScript client
+        with:
+          node-version: 26
       - run: .ci/run weekly ARGS=${{ matrix.step }}
       - run: git rev-parse refs/passed/${{ matrix.step }} >/tmp/${{ matrix.step }}
       - uses: actions/upload-artifact@v4

@@ -14,13 +14,11 @@ class Application:
     """An application that requirements/apps/NAME.txt pins and cases_NAME.py drives.
 
     Attributes:
-        python: the version that its lock was made for.
         variables: its configuration; `{name}` stands for a variable of `run_apps.shared_variables`.
         setup: the commands that create its tables and files.
         switch: the variables that move it to callboard.
     """
 
-    python: str
     variables: Mapping[str, str]
     setup: tuple[str, ...]
     switch: Mapping[str, str]
@@ -47,7 +45,6 @@ def _database(prefix: str, password_name: str) -> dict[str, str]:
 
 APPLICATIONS = {
     "pretalx": Application(
-        "3.13",
         {
             "DJANGO_SETTINGS_MODULE": "pretalx.settings",
             "PRETALX_DATA_DIR": "{APP_FOLDER}",
@@ -64,7 +61,6 @@ APPLICATIONS = {
         _BROKER,
     ),
     "pretix": Application(
-        "3.12",
         {
             "DJANGO_SETTINGS_MODULE": "pretix.settings",
             "DATA_DIR": "{APP_FOLDER}",
@@ -82,18 +78,7 @@ APPLICATIONS = {
         ("python -m create_tables pretix.settings",),
         _BROKER_AND_BACKEND,
     ),
-    "superset": Application(
-        "3.11",
-        {
-            "FLASK_APP": "superset",
-            "SUPERSET_HOME": "{APP_FOLDER}",
-            "SCARF_ANALYTICS": "false",
-        },
-        ("superset db upgrade", "superset init"),
-        _BROKER_AND_BACKEND,
-    ),
     "nautobot": Application(
-        "3.12",
         {
             "NAUTOBOT_ROOT": "{APP_FOLDER}",
             "NAUTOBOT_CONFIG": "{APP_FOLDER}/nautobot_config.py",
@@ -110,7 +95,6 @@ APPLICATIONS = {
         _BROKER,
     ),
     "airflow": Application(
-        "3.12",
         {
             "AIRFLOW_HOME": "{APP_FOLDER}",
             "AIRFLOW__DATABASE__SQL_ALCHEMY_CONN": (
@@ -129,7 +113,6 @@ APPLICATIONS = {
         _BROKER_AND_BACKEND,
     ),
     "wagtail": Application(
-        "3.12",
         {
             "DJANGO_SETTINGS_MODULE": "wagtail_settings",
         },

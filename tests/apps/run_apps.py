@@ -13,6 +13,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import sysconfig
 import tempfile
 from pathlib import Path
 
@@ -39,14 +40,9 @@ def run(*command: object, **options: object) -> None:
         raise SetupError(f"{shlex.join(words)} failed:\n{done.stdout[-4000:]}")
 
 
-def find_python(version: str) -> str:
-    """Return an interpreter of this version, from PATH or pyenv."""
-    for path in filter(
-        None, (shutil.which(f"python{version}"), *Path.home().glob(f".pyenv/versions/{version}.*/bin/python"))
-    ):
-        if subprocess.run([path, "-c", "import ssl"], capture_output=True, check=False).returncode == 0:
-            return str(path)
-    raise SetupError(f"python{version} is not on PATH. `{UV} python install {version}` installs it.")
+def environment(name: str) -> Path:
+    """Return the folder of the application's virtual environment."""
+    return CACHE / name / f"python{sysconfig.get_python_version()}"
 
 
 def build_wheel(folder: Path) -> Path:
@@ -65,8 +61,8 @@ def build_wheel(folder: Path) -> Path:
 
 def install(name: str, wheel: Path) -> None:
     """Bring the application's environment to its lock and this wheel, and check that all requirements hold."""
-    home = CACHE / name / f"python{APPLICATIONS[name].python}"
-    install_once(home, lambda: run(UV, "venv", "--python", find_python(APPLICATIONS[name].python), home))
+    home = environment(name)
+    install_once(home, lambda: run(UV, "venv", "--python", sys.executable, home))
     run(UV, "pip", "sync", "--python", home, "--require-hashes", LOCKS / f"{name}.txt")
     run(UV, "pip", "install", "--python", home, "--no-deps", "--no-cache", wheel)
     run(UV, "pip", "check", "--python", home)
@@ -78,7 +74,7 @@ def shared_variables(
     """Return the addresses that every application gets. Of the caller's environment, only PATH is passed on."""
     with socket.create_server(("127.0.0.1", 0)) as web, socket.create_server(("127.0.0.1", 0)) as mail:
         ports = {"WEB_PORT": str(web.getsockname()[1]), "MAIL_PORT": str(mail.getsockname()[1])}
-    programs = CACHE / name / f"python{APPLICATIONS[name].python}" / "bin", Path(postgresql.programs["postgres"]).parent
+    programs = environment(name) / "bin", Path(postgresql.programs["postgres"]).parent
     return {
         "PATH": os.pathsep.join([*map(str, programs), os.environ["PATH"]]),
         "PYTHONPATH": os.pathsep.join(map(str, (HERE / "settings", folder))),
@@ -141,13 +137,13 @@ def passes(name: str, started_by: str, wheel: Path, folder: Path, pytest_argumen
 
 def lock(uv_arguments: list[str]) -> None:
     """Pin each application together with callboard's dependencies. This fails if a bound of ours excludes it."""
-    for name, application in APPLICATIONS.items():
+    for name in APPLICATIONS:
         run(
             UV,
             "pip",
             "compile",
-            "--python-version",
-            application.python,
+            "--python",
+            sys.executable,
             "--extra",
             "postgresql",
             "--generate-hashes",
