@@ -14,7 +14,7 @@ jobs:
       matrix:
         step: [
           matrix-0, matrix-1, matrix-2, matrix-3, matrix-4, matrix-5, matrix-6, matrix-7,
-          faults, more-seeds, day, apps, middle-pythons, lowest-ci, lowest-slow
+          faults, more-seeds, day, apps, lowest-ci, lowest-slow
         ]
     runs-on: ubuntu-latest
     container:
