@@ -5,11 +5,11 @@ from __future__ import annotations
 import sqlite3
 import time
 from contextlib import contextmanager
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.backends.store.sql.sqlite.errors import translate
 from callboard.backends.store.sql.sqlite.schema import version
+from callboard.backends.store.sql.sqlite.uris import uri_of
 from callboard.backends.store.sql.statements import PREFIX
 from callboard.core.errors import StoreError
 
@@ -101,9 +101,7 @@ class SqliteLink:
     def __init__(self, path: str, prefix: str) -> None:
         self.name, self.prefix = path, prefix
         try:
-            self._connection = sqlite3.connect(
-                f"{Path(path).absolute().as_uri()}?mode=rw", uri=True, timeout=WAIT_S, isolation_level=None
-            )
+            self._connection = sqlite3.connect(uri_of(path), uri=True, timeout=WAIT_S, isolation_level=None)
         except sqlite3.Error as error:
             raise translate(error, path) from error
         self._connection.text_factory = _reversible_text
