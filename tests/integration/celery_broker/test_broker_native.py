@@ -62,8 +62,7 @@ OUTCOMES = {
     "replacing": 13,
     "chain-replaces": 27,
     "died": "WorkerLostError",
-    "limited-0": 0,
-    "limited-1": 1,
+    "limited-1": 1,  # limited-0 had completed, and its sender kept results for only a day
 }
 LEDGER = {
     "add 15 1000",
