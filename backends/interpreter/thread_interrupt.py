@@ -6,6 +6,7 @@ import ctypes
 import functools
 import threading
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.interpreter.patches import install
@@ -35,7 +36,7 @@ class Target:
     def __init__(self) -> None:
         self.armed = 0
         self.asked = False
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # only its owner can release it
         self.thread = 0
         self._interrupted = False
         self._sleep_lock = threading.Lock()  # released to end a sleep
@@ -59,11 +60,12 @@ class Target:
                     with self._lock:
                         if self._interrupted:
                             self._interrupted = False
-                            # Replace any pending exception by one that is raised at once. If it were only cleared,
-                            # Python 3.11 would spin for ever in the next call under a profiler, debugger or coverage.
+                            # Replace any pending exception by one that is raised at once.
                             _set_async_exc(self.thread, ctypes.py_object(TimeLimitExceeded))
                         self.asked = False
             except TimeLimitExceeded:
+                with suppress(RuntimeError):  # Python 3.14 may raise it as `with` takes the lock, and then keeps that
+                    self._lock.release()
                 continue  # it was raised here; the next pass finds none pending
             return
 

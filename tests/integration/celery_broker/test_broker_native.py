@@ -62,7 +62,6 @@ OUTCOMES = {
     "replacing": 13,
     "chain-replaces": 27,
     "died": "WorkerLostError",
-    "limited-1": 1,  # limited-0 had completed, and its sender kept results for only a day
 }
 LEDGER = {
     "add 15 1000",
@@ -166,7 +165,10 @@ def check_takeover(shop, command, repeated=()):
         if job.name == "native_app.retrying":
             queue.reschedule(job.id, delay=0)
     assert entries(shop).keys() > {"admin:celery"}
+    # The other one had completed, and its sender kept results for only a day.
+    limited = [number for number in range(2) if queue.job(f"limited-{number}").state != "completed"]
     with worker_of(shop, command):
+        assert [shop.outcome(f"limited-{number}") for number in limited] == limited
         assert {task_id: shop.outcome(task_id) for task_id in OUTCOMES} == OUTCOMES
         eventually(lambda: set(shop.ledger) >= LEDGER, 2 * WAIT_S, "the links and the cron entry have run")
         eventually(lambda: entries(shop) == {"admin:celery": "celery"}, WAIT_S, "the cron entries are taken over")

@@ -25,7 +25,7 @@ CHECKS_MIN = 30
         pytest.param("6", "sqlite", marks=pytest.mark.commit),
         ("5.2", "sqlite"),
         *((django, "postgresql") for django in DJANGOS),
-        ("5.2", "mysql"),
+        ("6", "mysql"),
     ],
 )
 def test_all_checks_pass(django: str, kind: str, tmp_path: Path):

@@ -157,9 +157,9 @@ def nothing(_url: str) -> None:
     """An empty database."""
 
 
-@pytest.mark.timeout(600)  # the first one may install Django 6
+@pytest.mark.timeout(600)  # the first one may install Django 5.2
 @pytest.mark.parametrize(
-    ("django", "kind"), [*((django, kind) for django in DJANGOS for kind in ("sqlite", "postgresql")), ("5.2", "mysql")]
+    ("django", "kind"), [*((django, kind) for django in DJANGOS for kind in ("sqlite", "postgresql")), ("6", "mysql")]
 )
 def test_three_lines_and_a_command_run_a_task(django: str, kind: str, tmp_path: Path):
     with ExitStack() as ending:
@@ -211,7 +211,7 @@ def completed(queue: callboard.Queue) -> int:
 
 
 def test_hints_and_env_files_work_with_manage_py(tmp_path: Path):
-    project = started(tmp_path, "5.2")
+    project = started(tmp_path, "6")
     said = project.manage("callboard", "worker", "--settings", "shop.settings", code=2)
     assert "`python manage.py callboard --settings=shop.settings node --app MODULE`" in said
     (tmp_path / ".env").write_text("CALLBOARD_STORE=sqlite:///other.db\nSHOP_SECRET=1\n")

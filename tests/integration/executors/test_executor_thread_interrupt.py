@@ -86,7 +86,7 @@ def test_another_job_than_the_one_that_is_meant_is_not_interrupted():
 @pytest.mark.ci
 @pytest.mark.parametrize("install", ["setprofile", "settrace"])
 def test_a_profiler_or_debugger_works_after_a_time_limit(install):
-    """In a process of its own: on Python 3.11, the traced call would spin for ever, and no signal could end it."""
+    """In a process of its own: if the traced call spins, no signal can end it."""
     script = f"""
 import sys
 from callboard.backends.interpreter.thread_interrupt import Target
