@@ -445,7 +445,9 @@ class ControlServer:
             self._directory.tell(HEARTBEAT, BeatDue())
             self._directory.tell(CLUSTER, SendNudge())
         elif isinstance(command, SetHours):  # the store's notification may come after the client's next push
-            self._directory.tell(DISPATCHER, HoursDue())
+            # As a request: the client's next request could overtake a notification, and its reply would mislead.
+            with suppress(QueueFull, pykka.ActorDeadError):  # the store's notification follows
+                ask_later(self._directory.ref(DISPATCHER), HoursDue(), lambda _answer: None)
         elif isinstance(command, SetRetention):
             self._directory.tell(DISPATCHER, PruneDue())
 

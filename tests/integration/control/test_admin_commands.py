@@ -6,19 +6,33 @@ import logging
 import socket
 from datetime import UTC, datetime, timedelta
 
+import pykka
 import pytest
 from clikit import Place
 from controlkit import serving
 from kit import eventually
 
 import callboard
+from callboard.actors.framework.base import DISPATCHER
+from callboard.actors.framework.directory import ask_later
+from callboard.actors.framework.mailbox import Mailbox
 from callboard.control.commands import this_user
 from callboard.control.socket_client import SocketClient
 from callboard.core.cluster.frames import frame
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.leader.stored_holds import read_holds
 from callboard.core.limits.stored_admission import read_key_limits
-from callboard.core.messages import ADMIN_COMMANDS, AskStatus, Done, OrderGiven, RetryJobs, encode_message
+from callboard.core.messages import (
+    ADMIN_COMMANDS,
+    AskStatus,
+    Done,
+    FlowsDue,
+    HoursDue,
+    OrderGiven,
+    RetryJobs,
+    SetHours,
+    encode_message,
+)
 from callboard.core.records import NewJob, ScheduleRow
 from callboard.core.scheduling.cron_reads import read_schedules
 from callboard.core.scheduling.stored_cron import put_schedule
@@ -231,3 +245,14 @@ def test_node_rejects_malformed_commands(order, by):
             client.ask(OrderGiven(order, by))
         assert not [line for line in served.events.seen if line["event"] == "order.given"]
         assert frame(OrderGiven(order, by))
+
+
+def test_a_request_after_new_hours_does_not_overtake_their_reading():
+    mailbox = Mailbox()
+    with serving() as served, SocketClient(served.path) as client:
+        served.directory.add(DISPATCHER, pykka.ThreadingActor().actor_ref)
+        served.directory.ref(DISPATCHER).actor_inbox = mailbox
+        served.directory.tell(DISPATCHER, FlowsDue())
+        client.ask(OrderGiven(encode_message(SetHours("night")), "ada"))
+        ask_later(served.directory.ref(DISPATCHER), AskStatus(), print)
+    assert [mailbox.get().message for _ in range(3)] == [FlowsDue(), HoursDue(), AskStatus()]
