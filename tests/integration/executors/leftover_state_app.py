@@ -137,7 +137,7 @@ def runs():
 
 @callboard.job
 def runs_in_its_thread():
-    loop = asyncio.get_event_loop()
+    asyncio.set_event_loop(loop := asyncio.new_event_loop())
     try:
         return loop.run_until_complete(nothing())
     finally:

@@ -84,9 +84,7 @@ def test_shared_process_is_replaced_once_its_jobs_have_ended(hosts, kind, job):
 @pytest.mark.ci
 @pytest.mark.parametrize("kind", ["process", "thread", "asyncio"])
 def test_a_loop_that_a_job_closed_or_stopped_is_replaced(hosts, kind):
-    jobs = ["awaits", "runs", "awaits"]
-    if kind == "process":  # the only one whose plain jobs find a loop in their thread
-        jobs += ["runs_in_its_thread", "runs_in_its_thread", "awaits", "runs", "runs_in_its_thread"]
+    jobs = ["awaits", "runs", "awaits", "runs_in_its_thread", "runs_in_its_thread", "awaits", "runs"]
     with hosts.running(kind, 1) as rig:
         assert [result(rig, job) for job in jobs] == ["awaited"] * len(jobs)
         rig.run("stops_its_loop")
