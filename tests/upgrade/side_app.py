@@ -52,7 +52,7 @@ def sleeper(name: str) -> list:
 
 
 @callboard.job(max_attempts=1)
-def booking(name: str) -> str:
+def saga_with_typo(name: str) -> str:
     """Has a bug after its event, while there is a file `typo`."""
     job = callboard.current_job()
     job.compensate("refund", echo.bind(f"{name}/refund"))

@@ -38,7 +38,7 @@ def test_the_last_release_finishes_the_jobs_that_were_held(source_of, empty_url,
         cluster.start_candidate(NEW, "new-leader")
         cluster.start_worker(NEW)
         for name in ("retried", "cancelled", "asleep"):
-            queue.push(side_app.booking.bind(name), id=name, queue="shared")
+            queue.push(side_app.saga_with_typo.bind(name), id=name, queue="shared")
         queue.send("retried", "go")
         queue.send("cancelled", "go")
         queue.push(side_app.hold.bind("holder", "never"), id="holder", queue="shared", serial=serial, timeout=0.1)
