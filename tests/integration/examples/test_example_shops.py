@@ -123,8 +123,8 @@ def test_each_order_is_sent_whoever_is_killed(name: str, request: pytest.Fixture
         try:
             while True:
                 orders.append(shop.order())
-        except OSError, HTTPException:
-            return  # the server is gone
+        except OSError, HTTPException, json.JSONDecodeError:
+            return  # the server is gone, perhaps between a reply's headers and its body
 
     with ExitStack() as ending:
         server = ending.enter_context(shop.server())
