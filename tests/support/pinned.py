@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -10,7 +11,9 @@ from pathlib import Path
 from kit import ROOT
 from servers.packages import cache, install_once
 
-_INSTALL_S = 300.0
+_INSTALL_S = 500.0
+_QUICK_BUILDS = {"CFLAGS": "-O0", "UWSGI_PROFILE": "pyonly"}
+"""uWSGI has no wheels, and its usual build takes minutes on a busy machine."""
 
 
 def environment(lock: str) -> str:
@@ -43,5 +46,8 @@ def _install(lock: str, python: Path) -> None:
 
 
 def _run(*command: object) -> None:
-    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, timeout=_INSTALL_S, check=False)
+    env = os.environ | _QUICK_BUILDS
+    done = subprocess.run(
+        list(map(str, command)), env=env, capture_output=True, text=True, timeout=_INSTALL_S, check=False
+    )
     assert done.returncode == 0, done.stderr
