@@ -6,7 +6,7 @@ import itertools
 import sys
 import threading
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from callboard.backends.executors.hosts.io_loop import IoLoop
 from callboard.backends.executors.options import KINDS, PoolOptions
@@ -48,7 +48,7 @@ class HostBase:
 
     def __init__(self, app: tuple[str, ...], kind: Kind, options: ExecutorOptions, clock: Clock) -> None:
         """Create the host without starting anything. Raises UnknownOption for an unknown kind."""
-        if kind not in KINDS:
+        if cast("str", kind) not in KINDS:  # not every caller checks types
             near = did_you_mean(kind, KINDS)
             raise UnknownOption(f"there is no executor {kind!r}{near}; there are {', '.join(KINDS)}")
         self.app = app

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from callboard.core.records import Characteristics, outcomes_in
 from callboard.core.scheduling.cron_format import CRON
@@ -58,9 +58,8 @@ class RemoteStore:
         def operation(*args: Any) -> tuple[Survey, tuple[SessionView, ...]]:
             return self._store.survey(*args), self._store.sessions()
 
-        survey: Survey
         survey, self.surveyed = self._ask("survey", operation, epoch, ready_limit, known)
-        return survey
+        return cast("Survey", survey)
 
     def _ask(self, name: str, operation: Callable[..., Any], *args: Any, **more: Any) -> Any:
         name = _name_for_checks(name, args)
