@@ -49,7 +49,7 @@ def passes(windows, *args, **env):
         "--tb=short",
         "-p",
         "no:cacheprovider",
-        "--timeout=200",
+        "--timeout=400",  # a test may start ten programs, and each takes many seconds on a busy machine
         *args,
         folder=ROOT,
         timeout_s=1_200,
