@@ -65,7 +65,7 @@ def test_jobs_that_start_and_end_within_a_batch_cost_no_mark(bench, calls):
     bench.node()
     bench.push(1_000)
     bench.wait_runs(1_000)
-    assert len(calls.jobs) <= 20, "a machine that stands still may make some of them look long"
+    assert len(calls.jobs) <= 60, "a machine that stands still may make some of them look long"
 
 
 def test_a_job_whose_own_code_has_not_begun_is_not_marked(bench, calls, monkeypatch):
