@@ -119,7 +119,8 @@ if __name__ == "__main__":
     try:
         with callboard.Worker(queue, callboard.WorkerConfig(concurrency=1, executor="EXECUTOR")) as worker:
             print("sum", queue.result(queue.push(add.bind(20, 22)), 60), flush=True)
-            time.sleep(600)
+            for _ in range(6_000):  # a signal that comes just before a sleep does not end it
+                time.sleep(0.1)
     except KeyboardInterrupt:
         print("stopped")
 """
