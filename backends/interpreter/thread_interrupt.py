@@ -60,7 +60,7 @@ class Target:
                     with self._lock:
                         if self._interrupted:
                             self._interrupted = False
-                            # Replace any pending exception by one that is raised at once.
+                            # Replace any pending exception by one that is raised at once, where it is caught below.
                             _set_async_exc(self.thread, ctypes.py_object(TimeLimitExceeded))
                         self.asked = False
             except TimeLimitExceeded:

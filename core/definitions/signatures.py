@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
     """Return a callable's signature. An undefined name in it is a `ForwardRef`. Raises TypeError or ValueError."""
-    return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)  # noqa: TID251
+    return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)  # noqa: TID251 - the one call that is allowed
 
 
 def annotations_of(owner: object) -> dict[str, Any]:
