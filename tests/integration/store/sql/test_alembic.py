@@ -116,12 +116,9 @@ class Project:
 
 def assert_runs_jobs(url):
     with closing(callboard.connect(url)) as queue:
-        worker = callboard.Worker(queue, callboard.WorkerConfig(executor="thread"))
-        worker.start()
-        try:
+        config = callboard.WorkerConfig(executor="thread", app=(__name__,))  # not every other test's jobs
+        with callboard.Worker(queue, config):
             assert queue.result(queue.push(add.bind(2, 3)), timeout=60) == 5
-        finally:
-            worker.stop()
 
 
 @pytest.mark.slow
