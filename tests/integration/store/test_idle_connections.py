@@ -13,6 +13,7 @@ import mariadbkit
 import postgresqlkit
 import pytest
 import rediskit
+from kit import eventually
 from servers import shared
 from servers.proxy import Proxy, through
 
@@ -67,8 +68,13 @@ def other_idle_ones_are_used(kind: str, url: str, fail: Callable[[Any, Proxy], N
             join_pool_connects()  # one that is still being opened is not idle, and may outlast the failure
             return set(proxy.round_trips)
 
-        before = four_at_once()
-        assert len(before) >= 4
+        before: set[int] = set()
+
+        def has_four() -> bool:
+            before.update(four_at_once())  # a thread that starts late finds another's connection free
+            return len(before) >= 4
+
+        eventually(has_four, 30, "four connections are idle")
         with pytest.raises((StoreUnavailable, PushOutcomeUnknown)):
             fail(store, proxy)
         proxy.heal()
