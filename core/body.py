@@ -287,7 +287,7 @@ def _packed_one(job: str, name: str, value: Any, annotation: Any) -> tuple[Any, 
         return value, "", _NOTHING
     kind = type(value).__name__
     if annotation is None and as_itself(value):
-        remedy = f"annotate it ({name}: {kind}), and it arrives as it is"
+        remedy = f"annotate it ({name}: {kind}), with {kind} imported outside `if TYPE_CHECKING:`"
     elif isinstance(lax, UnicodeEncodeError):
         remedy = f"if it is a file's name, annotate it ({name}: Path) and give a Path"
     else:

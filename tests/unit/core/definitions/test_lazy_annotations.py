@@ -111,3 +111,8 @@ def test_an_alias_stands_for_its_type():
 def test_an_alias_of_a_list_refuses_text():
     with pytest.raises(callboard.InvalidArgument, match="to"):
         result_of(mail.bind("ada@example.com"))
+
+
+def test_a_value_whose_type_only_type_checkers_know_is_refused_with_the_cause():
+    with pytest.raises(callboard.QueueError, match=r"\(note: Decimal\), with Decimal imported outside `if TYPE_CH"):
+        result_of(total.bind({"price": "1"}, note=Decimal(1)))
