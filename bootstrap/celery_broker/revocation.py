@@ -16,7 +16,7 @@ from callboard.celery_broker.backend import Backend
 from callboard.celery_broker.native_results import is_native
 from callboard.celery_broker.native_tasks import is_sent
 from callboard.core import tags
-from callboard.core.celery_broker import catalog, native, revoked
+from callboard.core.celery_broker import catalog, endings, native, revoked
 from callboard.core.celery_broker.messages import message_of
 from callboard.core.celery_broker.names import job_id_of, later_job_id, unescape
 from callboard.core.errors import CodecError
@@ -85,7 +85,8 @@ class Revocation:
             self.cancel(tasks)
             names = dict.fromkeys(page, "") | {message.task_id: message.task for _, message in tasks}
             for job, message in tasks:
-                if job.state is JobState.RUNNING and job.started_ms is not None and not self._terminate:
+                goes_on = job.state is JobState.RUNNING and job.started_ms is not None and not self._terminate
+                if goes_on or endings.has_failed(job):
                     names.pop(message.task_id, None)
             for task_id in self._cancel_native([task_id for task_id, name in names.items() if not name]):
                 del names[task_id]
@@ -107,7 +108,13 @@ class Revocation:
 
     def cancel(self, tasks: Sequence[Task]) -> None:
         """Cancel jobs, and have a node report that: only there are the task's backend, chord and signals."""
-        for page in _pages(tasks):
+        # A notice would replace a task's failure, also that of a running one which fails before the write below.
+        may_end = [
+            (job, message)
+            for job, message in tasks
+            if not endings.has_failed(job) and (self._terminate or job.state is not JobState.RUNNING)
+        ]
+        for page in _pages(may_end):
             changes = [Change(moves=[Move(job.id, Event.CANCEL, needed=True)]) for job, _ in page]
             were_waiting = self._store.apply_changes(changes, durable=True).done
             notices: list[NewJob] = []

@@ -14,7 +14,7 @@ from callboard.core.records import JobState
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
-    from callboard.core.records import Token
+    from callboard.core.records import JobRecord, Token
 
 _FAILURES: Final = (Event.LOSE_ONCE_TO_HOOK.value, Event.FAIL_TO_HOOK.value)
 
@@ -36,6 +36,12 @@ def was_claimed(store: JobStore, job_id: str) -> bool:
     job = store.job(job_id)
     failed = [] if job is None else [run for run in job.history if run.end in _FAILURES]
     return bool(failed) and _has_claimed(store, job_id, failed[-1].token)
+
+
+def has_failed(job: JobRecord) -> bool:
+    """Return True if a task has failed. Its job stays live until its `failed` hook has run."""
+    ends = [run.end for run in job.history if run.end in (*_FAILURES, Event.OPERATOR_RETRY.value)]
+    return bool(ends) and ends[-1] in _FAILURES
 
 
 def _has_claimed(store: JobStore, job_id: str, token: Token) -> bool:

@@ -81,6 +81,12 @@ def read(name):
     return Path(name).read_text()
 
 
+@app.task(name="fails_later")
+def fails_later():
+    hold("fails_later")
+    raise KeyError("k")
+
+
 @app.task(name="large")
 def large(size):
     return "x" * size

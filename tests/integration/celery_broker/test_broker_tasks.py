@@ -9,6 +9,7 @@ import pytest
 from brokerkit import WAIT_S, Project, Raised
 from kit import eventually
 
+import callboard
 from callboard.core import tags
 
 
@@ -180,6 +181,25 @@ def test_revoking_a_group_reports_each_waiting_task_and_keeps_ended_ones(shop):
     for task_id in waiting:
         shop.wait_line(f"revoked {task_id} False False")
         assert len(tags.read(shop.queue.store, task_id, tags.Mark(), 9)[0]) == 2
+
+
+def test_a_revoke_keeps_the_failure_of_a_task_whose_job_has_yet_to_end(shop):
+    task_id = shop("fails_later.apply_async(queue='feeds')")
+    shop.wait_line("fails_later")
+
+    def jobs():
+        return shop.queue.store.records([task_id, *tags.newest_ids(shop.queue.store, [task_id])])
+
+    with callboard.Client(shop.queue.url) as client:
+        client.pause("feeds")  # so that the job's `failed` hook waits
+        try:
+            shop.release("fails_later")
+            eventually(lambda: shop.queue.job(task_id).attempts == 1, WAIT_S, "the task has failed")
+            shop(f"app.control.revoke({task_id!r})")
+        finally:
+            client.resume("feeds")
+    eventually(lambda: all(job.finished_ms for job in jobs()), WAIT_S, "its jobs have ended")
+    assert shop.outcome(task_id) == "KeyError"
 
 
 def test_a_node_answers_to_the_name_of_its_host(shop):
