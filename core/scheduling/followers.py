@@ -88,11 +88,13 @@ def store_duplicates(
 ) -> None:
     """Store, in the caller's transaction, the jobs of a push whose keys are held by jobs that have yet to start.
 
-    A key that is held for a period allows no second job, whenever the first one starts.
+    A key that is held for a period allows no second job, whenever the first one starts. A job that is refused with
+    `Duplicate` does not follow either.
     """
     duplicates: dict[str, list[NewJob]] = {}
     for job, holder_id in zip(jobs, stored_ids, strict=True):
-        if holder_id != job.id and job.unique_until is not UniqueUntil.PERIOD and holder_id not in duplicates:
+        may_follow = job.unique_until is not UniqueUntil.PERIOD and job.on_duplicate != "raise"
+        if holder_id != job.id and may_follow and holder_id not in duplicates:
             duplicates[holder_id] = [one for one in jobs if flow_of(one.id) == job.id] if job.waits else [job]
     watched = {holder_id: _watched(holder_id, own) for holder_id, own in duplicates.items()}
     seen = {

@@ -167,3 +167,24 @@ def test_the_duplicates_of_one_push_share_a_write_and_follow_each_its_holder(day
         days.finish(days.execute(days.take()))
     caller.commit()
     assert sorted(finish(days)) == ["new a", "new b", "old a", "old b", "old c"]
+
+
+def test_the_harmless_duplicates_of_a_push_that_raises_are_followed(days, caller):
+    days.queue.push(publish.bind("old"), unique="price")
+    days.queue.push(publish.bind("cancelled"), id="taken")
+    days.queue.cancel("taken")
+    jobs = [publish.using(unique="price").bind("new"), publish.bind("refused")]
+    with pytest.raises(callboard.Conflict, match="belongs to a cancelled job"):
+        days.queue.push_many(jobs, ids=["free", "taken"], connection=caller)
+    days.work()
+    caller.commit()
+    assert finish(days) == ["old", "new"]
+
+
+def test_a_workflow_that_raises_as_a_duplicate_has_no_follower(days, caller):
+    days.queue.push(callboard.chain(publish.bind("old")), unique="price")
+    with pytest.raises(callboard.Duplicate):
+        days.queue.push(callboard.chain(publish.bind("new")), unique="price", connection=caller, on_duplicate="raise")
+    days.work()
+    caller.commit()
+    assert finish(days) == ["old"]
