@@ -73,7 +73,7 @@ def as_on_a_node(definition: JobDefinition | None, queue: str | None, *, trace: 
         start_node(wait_for)
         os.environ.setdefault(SLOT_VARIABLE, "0")
         start_child(wait_for, queues, limit_s=None)
-        stack.callback(stop_child, wait_for, queues, lambda error: hint(str(error)))
+        stack.callback(stop_child, wait_for, queues, lambda error: hint(masks().text(str(error))))
         if trace and definition is not None:
             stack.enter_context(_stopping_in(definition))
         yield

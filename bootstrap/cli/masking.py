@@ -8,10 +8,15 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from callboard.cli.options import client_of
+from callboard.cli.output import hint
 from callboard.config.sources import Config
-from callboard.reads.masks import Masks, NodeNames, patterns_with
+from callboard.core.monitoring.previews import patterns_with
+from callboard.core.text.printable import printable
+from callboard.reads.masks import Masks, NodeNames
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from callboard.core.definitions.job_spec import JobSpec
 
 _MASKS: Final = "callboard.masks"
@@ -26,6 +31,12 @@ def _reveal(context: click.Context, _parameter: click.Parameter, is_given: bool)
 reveal_option: Final = click.option(
     "--reveal", is_flag=True, expose_value=False, callback=_reveal, help="Show passwords, tokens and other secrets."
 )
+
+
+def masked_hints() -> Callable[[str], None]:
+    """Return a function that prints a job's words to standard error, also in threads that lack click's context."""
+    mask = masks()
+    return lambda text: hint(printable(mask.text(text)))
 
 
 def masks() -> Masks:

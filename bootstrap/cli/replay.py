@@ -14,7 +14,7 @@ from callboard.backends.executors.runs.error_records import describe
 from callboard.backends.executors.runs.run import Runs
 from callboard.cli import replay_check
 from callboard.cli.foreground import as_on_a_node, check_app, debug_options, echo_raised, load
-from callboard.cli.masking import masks, reveal_option
+from callboard.cli.masking import masked_hints, masks, reveal_option
 from callboard.cli.options import EXIT_CODES, client_of, common_options, setting_options
 from callboard.cli.output import echo_json, hint
 from callboard.cli.selection import check_selection, filter_options, pop_conditions
@@ -117,7 +117,7 @@ def replay(
 
 
 def _replay_one(config: Config, job_id: str, *, debug: bool, trace: bool, as_json: bool) -> int:
-    left = Left(lambda line: hint(printable(line)))
+    left = Left(masked_hints())
     with process.stores.wrapped_by(lambda store: unwritten(store, left)):
         store = client_of(load(config)).store
         row = _row(store, job_id)
@@ -137,8 +137,8 @@ def _replay_one(config: Config, job_id: str, *, debug: bool, trace: bool, as_jso
                 "error_kind": described and described.kind,
                 "error": described and masks().text(described.message),
                 "pushed": [_pushed(job) for job in left.pushed],
-                "steps": left.steps,
-                "waits": waits or None,
+                "steps": [masks().text(name) for name in left.steps],
+                "waits": masks().text(waits) or None,
                 "sent": [{"id": mailbox_id, "name": name} for mailbox_id, name in left.sent],
             }
         )
@@ -146,7 +146,7 @@ def _replay_one(config: Config, job_id: str, *, debug: bool, trace: bool, as_jso
         click.echo(repr(result))
     if error is not None:
         return echo_raised(error, debug=debug)
-    hint(printable(f"{row.name}: {f'the replay ends here, where {waits}' if waits else 'completed'}"))
+    left.report(f"{row.name}: {f'the replay ends here, where {waits}' if waits else 'completed'}")
     return 0
 
 
@@ -189,10 +189,11 @@ def _warn_if_active(row: JobRecord) -> None:
 
 def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException | None, str]:
     """Run the job. Return its result, its exception, and a description of what it would wait for."""
+    report = masked_hints()
 
     def progress(_token: object, fields: dict[str, Any]) -> None:
         share = "" if fields["fraction"] is None else f"{fields['fraction']:.0%} "
-        hint(printable(f"progress: {share}{fields['message']}"))
+        report(f"progress: {share}{fields['message']}")
 
     limit_s = definition.options.timeout_s or QueueDefaults().timeout_s  # visible to the job, but not enforced
     attempt = row.attempts + 1 if row.state is JobState.RUNNING else max(1, row.attempts)

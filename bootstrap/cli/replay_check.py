@@ -7,6 +7,7 @@ from contextlib import redirect_stdout
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.cli.foreground import as_on_a_node, load
+from callboard.cli.masking import masks
 from callboard.cli.options import client_of
 from callboard.cli.output import echo, echo_json, progress
 from callboard.connections.state import process
@@ -67,6 +68,8 @@ def check(
             checker.run_entries(entries_to_check(store, wanted))
     report = checker.report
     causes = sorted(report.causes.values(), key=lambda one: (list(_WORDS).index(one.finding.verdict), -len(one.ids)))
+    for cause in causes:
+        cause.finding = cause.finding._replace(message=masks().text(cause.finding.message))
     if as_json:
         echo_json(
             {

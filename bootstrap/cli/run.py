@@ -84,9 +84,9 @@ def _report(ran: Run, job: JobView, *, debug: bool, as_json: bool) -> int:
     elif result is not None:
         click.echo(repr(result))
     if ran.outcome == "asleep":
-        hint(f"{job.name} ends here: {ran.exception}. Push it to see the rest")
+        hint(masks().text(f"{job.name} ends here: {ran.exception}. Push it to see the rest"))
         return 1
     if ran.exception is None:
-        hint(f"{job.name}: {ran.outcome}" + (f": {job.error}" if job.error else ""))
+        hint(f"{job.name}: {ran.outcome}" + (f": {masks().text(job.error)}" if job.error else ""))
         return int(ran.outcome != "completed")
     return echo_raised(ran.exception, debug=debug)

@@ -16,11 +16,12 @@ from django.urls import reverse
 from django.utils.text import capfirst
 from django.utils.translation import gettext
 
+from callboard.core.monitoring.previews import patterns_with
 from callboard.core.registry import registry
 from callboard.django import conf
 from callboard.django.cron_calls import callable_names
 from callboard.django.databases import connections
-from callboard.reads.masks import Masks, local_names, patterns_with
+from callboard.reads.masks import Masks, local_names
 from callboard.web.access import ROLES
 
 if TYPE_CHECKING:

@@ -14,13 +14,13 @@ from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.error_record import encode_error, error_record, read_error
 from callboard.core.errors import CodecError, QueueError, ResultLost, Unserialisable
 from callboard.core.execution.result import decode_result, encode_typed, lost_result
-from callboard.core.monitoring.previews import MASK, MASKED, is_secret, preview, without_passwords
+from callboard.core.monitoring.previews import MASK, is_secret, preview, without_passwords
 from callboard.core.registry import registry
 from callboard.core.text.printable import json_text
 from callboard.reads.jobs import shown_value
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Sequence
 
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.monitoring.family import ChildView
@@ -29,12 +29,6 @@ if TYPE_CHECKING:
 
 _KEEP_NAMES_S: Final = 60.0
 _TASKS_MAX: Final = 1_000
-
-
-def patterns_with(names: Iterable[str]) -> tuple[str, ...]:
-    """Return the built-in names of secrets and the user's. One text may have several, with commas or spaces between."""
-    texts = [names] if isinstance(names, str) else names
-    return (*MASKED, *(word for text in texts for word in text.replace(",", " ").split()))
 
 
 def local_names(task: str) -> Sequence[str]:

@@ -23,8 +23,8 @@ from callboard.config.settings import DEFAULT_STORE
 from callboard.core.checks import did_you_mean, single_values
 from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.errors import InvalidArgument, QueueError, UnknownOption
+from callboard.core.monitoring.previews import patterns_with
 from callboard.core.text.printable import printable
-from callboard.reads.masks import patterns_with
 from callboard.web import (
     approvals,
     board,

@@ -15,7 +15,7 @@ from callboard.core.monitoring.search import is_named
 from callboard.core.text.printable import json_text, storable
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
 MASK: Final = "***"
 MASKED: Final = (
@@ -53,6 +53,12 @@ _QUOTED_FIELD: Final = re.compile(
 )
 """A text in a printed dict, or in JSON that is part of a sentence."""
 _PRINTABLE: Final = frozenset({"UUID", "Decimal", "PosixPath", "WindowsPath"})
+
+
+def patterns_with(names: Iterable[str]) -> tuple[str, ...]:
+    """Return the built-in names of secrets and the user's. One text may have several, with commas or spaces between."""
+    texts = [names] if isinstance(names, str) else names
+    return (*MASKED, *(word for text in texts for word in text.replace(",", " ").split()))
 
 
 def is_secret(name: object, patterns: tuple[str, ...]) -> bool:

@@ -1,5 +1,6 @@
 """Commands and the dashboard mask the same secrets, wherever a job has them. Programs and --reveal get the values."""
 
+import io
 import json
 import os
 import re
@@ -17,7 +18,9 @@ from webkit import Board
 import callboard
 from callboard.cli.main import run
 from callboard.config.addresses import NODE_STORE
+from callboard.config.sources import Config
 from callboard.core.definitions.typed_values import from_plain, to_plain
+from callboard.runtime.node import Node
 
 HIDDEN = re.compile(r"s3cr3t-\w+")
 SHOWN = "Northbank"
@@ -211,3 +214,39 @@ def test_an_error_about_a_type_names_the_field_and_not_its_value(convert):
 def test_a_usage_error_does_not_repeat_a_value(words, capsys):
     assert run(words.format(secret("typed")).split()) == 2
     assert not HIDDEN.search(capsys.readouterr().err)
+
+
+@pytest.mark.parametrize("style", ["text", "json"])
+def test_a_nodes_log_masks_secrets_and_its_followers_get_the_values(style):
+    stream, followed, dsn = io.StringIO(), [], data()["dsn"]
+    settings = Config({"app": [__name__], "web_masks": ["iban"], "log_format": style}).node_settings()
+    log = Node(settings, log_stream=stream).log
+    log.follow(followed.append)
+    log.emit("worker:q", "job.failed", error=f"{SHOWN}: {dsn}", traceback=f"OSError: {dsn}\n", token=[1, 2])
+    log.emit("worker:q", "job.output", line=f"iban={secret('iban')}")
+    log.emit("node", "node.warning", text=[{"dsn": dsn, "password": secret("field")}])
+    log.close()
+    written = stream.getvalue()
+    assert (HIDDEN.findall(written), SHOWN in written, written.count("***")) == ([], True, 5)
+    assert len(HIDDEN.findall(str(followed))) == 5
+
+
+@callboard.job(name="masked.reports", max_attempts=1)
+def reports():
+    job, dsn = callboard.current_job(), data()["dsn"]
+    job.progress(0.5, f"{SHOWN} at {dsn}")
+    job.step(f"read {dsn}", str)
+    job.sleep(f"wait for {dsn}", 60)
+
+
+@pytest.mark.parametrize("form", [[], ["--json"]])
+def test_a_replay_masks_what_it_prints_on_the_way(tmp_path, capsys, monkeypatch, form):
+    monkeypatch.setenv(NODE_STORE, "")  # so that it is restored
+    monkeypatch.delenv(NODE_STORE)
+    with callboard.connect(f"sqlite:///{tmp_path}/jobs.db") as queue:
+        words = ["replay", queue.push(reports.bind()), "--store", queue.url, "--app", __name__, *form]
+    assert run(words) == 0
+    masked = "".join(capsys.readouterr())
+    assert (HIDDEN.findall(masked), SHOWN in masked) == ([], True)
+    assert run([*words, "--reveal"]) == 0
+    assert HIDDEN.search(capsys.readouterr().err)
