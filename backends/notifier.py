@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.backends.locks import new_rlock
 from callboard.backends.threads import join_thread, started
 from callboard.core.definitions.retry import next_pause_s
 
@@ -59,7 +60,7 @@ class Listeners:
         self._begin()
 
     def _begin(self) -> None:
-        self._lock = threading.RLock()  # used directly: an interrupt in `with condition` can leave it locked
+        self._lock = new_rlock()  # used directly: an interrupt in `with condition` can leave it locked
         self._wake = threading.Condition(self._lock)
         self._listeners: dict[str, dict[int, Callable[[], None]]] = {}
 

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-import threading
 import time
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.interpreter.import_locks import waits_for_our_import
+from callboard.backends.locks import new_lock
 from callboard.backends.threads import PASSWORD_CALL, started
 from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
+    import threading
     from collections.abc import Callable
 
 TIMEOUT_S: Final = 10.0
@@ -72,7 +73,7 @@ class PasswordFunction:
 
     def after_fork(self) -> None:
         """Forget the parent's calls."""
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._calls: list[_Call] = []
 
     def __call__(self) -> str:

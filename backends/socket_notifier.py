@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.local_sockets import local_sockets
+from callboard.backends.locks import new_lock
 from callboard.backends.notifier import Listeners, SubscriptionHandle
 from callboard.backends.runtime_dir import is_private, runtime_bases, runtime_folder
 from callboard.backends.threads import started
@@ -53,7 +54,7 @@ class SocketNotifier:
             subject: A name shared by all processes that should reach each other, such as a file's real path.
         """
         self._key = hashlib.sha256(subject.encode()).hexdigest()[:16]
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._listener: _Listener | None = None
         self._sender: socket.socket | None = None
         renew_in_children(self)
@@ -97,7 +98,7 @@ class SocketNotifier:
 
     def after_fork(self) -> None:
         """Close inherited sockets in a forked child. Their files belong to the parent, and stay."""
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         if self._listener is not None:
             self._listener.close_inherited()
             self._listener = None
@@ -140,7 +141,7 @@ class _Listener:
 
     def __init__(self, key: str) -> None:
         self._key = key
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._sockets: dict[str, tuple[socket.socket, Path, SocketEndpoint | None]] = {}
         self._subscriptions = Listeners()
         self._retired: list[socket.socket] = []
@@ -177,7 +178,7 @@ class _Listener:
 
     def close_inherited(self) -> None:
         """Close the descriptors in a forked child, which lacks the thread."""
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         for listener, _, _ in self._sockets.values():
             listener.close()
         self._sockets.clear()

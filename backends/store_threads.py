@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.handoff import PerStore
+from callboard.backends.locks import new_lock
 from callboard.backends.thread_pools import ThreadPoolExecutor
 from callboard.backends.threads import started
 from callboard.core.errors import StoreUnavailable
@@ -90,7 +91,7 @@ class StoreThreads:
         self._unqueued = ThreadPoolExecutor(sys.maxsize, "callboard-store-caller")
         self._waiting: deque[_Call] = deque()
         self._running = 0
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._watched = False
         self._none_waits = threading.Event()
         self._ended_s = self._answered_s = time.monotonic()

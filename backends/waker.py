@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import threading
 from contextlib import suppress
 
+from callboard.backends.locks import new_rlock
 from callboard.backends.system import WakeSignal
 
 
@@ -14,7 +14,7 @@ class Waker:
     def __init__(self) -> None:
         """Create it unsignalled. Raises OSError."""
         # Else `notify` could write to a closed and reused descriptor. A finalizer that prints may enter it again.
-        self._lock = threading.RLock()
+        self._lock = new_rlock()
         self._signal = WakeSignal()
         self._closed = False
 
@@ -42,5 +42,5 @@ class Waker:
 
     def after_fork(self) -> None:
         """Close the descriptor in a forked child, where no thread waits."""
-        self._lock = threading.RLock()  # the old one may belong to a thread that is not here
+        self._lock = new_rlock()  # the old one may belong to a thread that is not here
         self.close()

@@ -21,6 +21,7 @@ from callboard.backends.executors.runs.aio import AsyncRunner
 from callboard.backends.executors.runs.batch_host import batch_host
 from callboard.backends.executors.runs.django_db import django_connections
 from callboard.backends.interpreter.thread_interrupt import Target
+from callboard.backends.locks import new_lock
 from callboard.backends.threads import started
 from callboard.core.errors import TimeLimitExceeded
 from callboard.core.execution.batching import BatchQueue, Request
@@ -49,8 +50,8 @@ class ThreadBatcher:
         self.keeps_thread = False
         self._function = function
         self._queue = BatchQueue(function.options)
-        self._lock = threading.Lock()
-        self._call_lock = threading.Lock()  # held while the function runs
+        self._lock = new_lock()
+        self._call_lock = new_lock()  # held while the function runs
         self._wakeups: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._thread: threading.Thread | None = None
         self._target = Target()

@@ -11,7 +11,6 @@ another order, so such a change waits until the one before it is made.
 from __future__ import annotations
 
 import json
-import threading
 import zlib
 from collections import Counter
 from dataclasses import dataclass
@@ -35,6 +34,7 @@ from callboard.backends.durable.argument_data import (
     shape_of_class,
 )
 from callboard.backends.durable.object_changes import NotRestorable
+from callboard.backends.locks import new_lock
 from callboard.core.durable.step_arguments import checksums, own_id
 from callboard.core.errors import CodecError
 
@@ -105,7 +105,7 @@ class WatchedArguments:
     """
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._blocks: dict[int, list[Block]] = {}  # by the argument's id, while there are no copies
         self._copies: dict[int, _Copy] = {}
         self._open = Counter[int]()  # the running attempts that have each argument

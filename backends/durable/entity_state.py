@@ -9,6 +9,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.durable.step_history import store_of_jobs
+from callboard.backends.locks import new_lock
 from callboard.core.definitions.argument_keys import tenant_serial_words
 from callboard.core.durable import state
 from callboard.core.durable.state_owners import labels_of
@@ -44,7 +45,7 @@ class EntityState:
         self._history = history
         labels = labels_of(context.tenant.name if context.tenant else None, context.tags)
         self._loaded = (loaded or state.load(store_of_jobs(), history.run[0], key))._replace(labels=labels)
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._value: dict[str, Any] | None = None
         self._thread: int | None = None
         self.saved_result = self._loaded.result

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.durable.waits import Checkpoint, stale, timeout_at_ms
 from callboard.backends.executors.stop_signal import node_signal
+from callboard.backends.locks import new_lock
 from callboard.backends.system import NS, boot_ns
 from callboard.core.checks import whole
 from callboard.core.durable.events import Awaited
@@ -143,7 +144,7 @@ class Take(Checkpoint):
         super().__init__(call)
         self._inbox, self._timeout, self._default = inbox, timeout, default
         self._count = whole(count, f"the count of take_many {self.name!r}", 1, COUNT_MAX)
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._taken: Sequence[KvEntry] = ()
         self._is_cancelled = self._ends_run = False
 

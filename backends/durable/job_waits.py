@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -12,6 +11,7 @@ from callboard.backends.durable.open_questions import OpenQuestions
 from callboard.backends.durable.run_state import Sleeping
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.durable.waits import Checkpoint, PolledOutcomes, stale
+from callboard.backends.locks import new_rlock
 from callboard.backends.system import boot_ns
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import decode
@@ -50,7 +50,7 @@ class JobWaits:
         self._state = state
         self._history = state.history
         self._job_id = state.context.job_id
-        self._lock = threading.RLock()
+        self._lock = new_rlock()
         self._prefetched = self._polls_children = False
         self._first_calls: dict[str, DurableCall] = {}
         self._stored_count: int | None = None  # the number of stored AWAITS entries; None until this run has checked

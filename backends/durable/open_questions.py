@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import threading
 from typing import TYPE_CHECKING
 
+from callboard.backends.locks import new_lock
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable.approvals import Asked, Asking, asking_in, index_writes, question_id
 from callboard.core.kv.kinds import DATA
@@ -22,7 +22,7 @@ class OpenQuestions:
 
     def __init__(self, state: RunState) -> None:
         self._job, self._history = state.context, state.history
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._reached: set[str] = set()
         self._closed: set[Wait] = set()
 

@@ -8,7 +8,6 @@ wait. A plain job stores none, and does not start the engine.
 from __future__ import annotations
 
 import os
-import threading
 from collections import deque
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 from callboard.backends.durable.run_state import call_before, has_store
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.executors.engine_port import run_parts
+from callboard.backends.locks import new_lock
 from callboard.core.durable.history import load_history
 from callboard.core.durable.history_format import last_calls
 from callboard.core.durable.sent_records import RECORD_MAX_BYTES, Sent, SentRecords, pack_returned
@@ -75,7 +75,7 @@ class PushesBetweenSteps:
 
     def __init__(self, context: JobContext, *, is_first_run: bool) -> None:
         self._context, self._parts, self._process = context, run_parts(context), os.getpid()
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self.is_read = is_first_run
         self._stored = SentRecords({})
         self._new = deque[tuple[str, bytes, object]]()

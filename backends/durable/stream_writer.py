@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextvars
-import threading
 import time
 from array import array
 from collections import deque
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
 from callboard.backends.forks import renew_in_children
+from callboard.backends.locks import new_lock
 from callboard.backends.store.refusals import StoreClosed
 from callboard.backends.threads import started
 from callboard.core.durable.history_format import is_result
@@ -38,6 +38,7 @@ from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ABSENT, ByIds, Change
 
 if TYPE_CHECKING:
+    import threading
     from collections.abc import Callable, Generator, Sequence
 
     from callboard.backends.durable.step_history import StepHistory
@@ -67,10 +68,10 @@ class StreamWriter:
     ) -> None:
         """Set up the buffer without reading the store. `warn` reports a replay that changes the order."""
         self.store = store
-        self.writing = threading.Lock()
+        self.writing = new_lock()
         self.error: Exception | None = None
         self._history = history
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._warn = warn
         self._replay = StreamReplay()
         self._entries: list[Entry | Mark] = []
@@ -270,7 +271,7 @@ class _Flusher:
         renew_in_children(self)
 
     def after_fork(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._due: dict[StreamWriter, None] = {}
         self._thread: threading.Thread | None = None
 

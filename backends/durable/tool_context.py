@@ -6,11 +6,11 @@ a sequence number, so that the last value wins in whatever order a replay gets t
 
 from __future__ import annotations
 
-import threading
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from callboard.backends.durable.object_changes import ABSENT, NotRestorable, Snapshot, changed_paths, restore
+from callboard.backends.locks import new_lock
 from callboard.core.registry import registry
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ class ContextTracker:
     def __init__(self, context: object, package: str) -> None:
         """Keep the context. `package` is the job's."""
         self._context, self._packages = context, [package]
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._tools = self._sequence = 0
         self._base = ABSENT
         self._changed: dict[KeyPath, None] = {}

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import threading
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.locks import new_lock
 from callboard.core.durable.inbox import inbox_id_of
 from callboard.core.durable.published import NAMES_MAX, history_entry, put_publisher, put_value, value_name
 from callboard.core.errors import usage_failure
@@ -31,7 +31,7 @@ class ValueBuffer:
         self._history, self._has_reached = history, has_reached
         self._inbox_id = inbox_id_of(history.run[0], serial)
         self._is_past_replay = self.has_failed = False
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._names: set[str] = set()
         self._buffered: dict[str, bytes] = {}
         self._committed: dict[str, bytes] = {}

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.interpreter.imported import imported, is_importing
 from callboard.backends.interpreter.patches import LASTING, install
+from callboard.backends.locks import new_rlock
 from callboard.backends.system import at_fork, known
 from callboard.core.definitions.signatures import signature_of
 
@@ -65,7 +66,7 @@ class ProcessState:
         at_fork(after_in_child=self._begin)
 
     def _begin(self) -> None:
-        self._lock = threading.RLock()  # after a fork the old one may belong to a thread that is not here
+        self._lock = new_rlock()  # after a fork the old one may belong to a thread that is not here
 
     def watch(self) -> None:
         """Wrap the functions that change the process. Call before importing the app, which may keep references."""

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import operator
 import re
-import threading
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.backends.durable.step_history import store_of_jobs
+from callboard.backends.locks import new_rlock
 from callboard.backends.store.sql.caller_transaction import binds_of, default_bind, loop_driver
 from callboard.core.errors import InvalidArgument
 
@@ -85,7 +85,7 @@ class DriverHooks:
 
     def __init__(self, transaction: StepTransaction, connection: Any) -> None:
         self._transaction, self._connection = transaction, connection
-        self._mutex = threading.RLock()
+        self._mutex = new_rlock()
         self._is_locking = False
 
     def install(self, undo: ExitStack) -> None:

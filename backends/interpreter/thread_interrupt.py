@@ -6,10 +6,10 @@ import ctypes
 import functools
 import threading
 import time
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.interpreter.patches import install
+from callboard.backends.locks import new_lock
 from callboard.backends.system import WINDOWS
 from callboard.core.errors import TimeLimitExceeded
 
@@ -36,7 +36,7 @@ class Target:
     def __init__(self) -> None:
         self.armed = 0
         self.asked = False
-        self._lock = threading.RLock()  # only its owner can release it
+        self._lock = new_lock()
         self.thread = 0
         self._interrupted = False
         self._sleep_lock = threading.Lock()  # released to end a sleep
@@ -64,8 +64,6 @@ class Target:
                             _set_async_exc(self.thread, ctypes.py_object(TimeLimitExceeded))
                         self.asked = False
             except TimeLimitExceeded:
-                with suppress(RuntimeError):  # Python 3.14 may raise it as `with` takes the lock, and then keeps that
-                    self._lock.release()
                 continue  # it was raised here; the next pass finds none pending
             return
 

@@ -5,18 +5,19 @@ from __future__ import annotations
 import contextvars
 import itertools
 import socket
-import threading
 from contextlib import suppress
 from functools import partial
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.backends.locks import new_rlock
 from callboard.backends.notifier import Listeners, SubscriptionHandle
 from callboard.backends.relay.wire import frame
 from callboard.backends.threads import started
 
 if TYPE_CHECKING:
+    import threading
     from collections.abc import Callable
 
     from callboard.backends.relay.wire import Connection
@@ -38,7 +39,7 @@ class RelayNotifier:
 
     def after_fork(self) -> None:
         """Forget the parent's connection and thread."""
-        self._lock = threading.RLock()  # the garbage collector may close a subscription at any time
+        self._lock = new_rlock()  # the garbage collector may close a subscription at any time
         self._connection: Connection | None = None
         self._reader: threading.Thread | None = None
         self._unconfirmed: dict[int, SimpleQueue[None]] = {}

@@ -10,14 +10,15 @@ import sys
 import threading
 import time
 from contextlib import suppress
-from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Protocol, cast
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.greenlets import has_green_sockets_only
 from callboard.backends.handoff import ThreadWaiter
 from callboard.backends.interpreter.import_locks import waits_for_our_import
 from callboard.backends.interrupts import Loan, Slots
+from callboard.backends.locks import new_rlock
 from callboard.backends.store.refusals import StoreClosed
 from callboard.backends.system import at_fork
 from callboard.backends.threads import POOL_CONNECT, POOL_TIMER, join_pool_connects, started
@@ -114,25 +115,6 @@ class _Waiter[T](ThreadWaiter):
         return self.attempt is not None and not (self.attempt.in_background or self.attempt.is_done)
 
 
-def unlocks_if_interrupted[S: PoolBase[Any], **P, R](
-    method: Callable[Concatenate[S, P], R],
-) -> Callable[Concatenate[S, P], R]:
-    """Decorate a pool's method. Python 3.14 keeps a lock if an interrupt comes just as `with` takes it."""
-
-    @wraps(method)
-    def call(pool: S, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        lock: Any = pool._lock  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  # it is the pool's own method
-        depth = lock._recursion_count()  # noqa: SLF001 - a signal handler may call while the lock is held
-        try:
-            return method(pool, *args, **kwargs)
-        except BaseException:
-            while lock._recursion_count() > depth:  # noqa: SLF001 - as above
-                lock.release()
-            raise
-
-    return call
-
-
 class PoolBase[T]:
     """The idle connections of a pool, its size, growth and shrinking.
 
@@ -153,7 +135,7 @@ class PoolBase[T]:
     _connect_errors: tuple[type[Exception], ...] = (StoreUnavailable,)
 
     def _begin(self) -> None:
-        self._lock = threading.RLock()  # the garbage collector may end an abandoned transaction at any time
+        self._lock = new_rlock()  # the garbage collector may end an abandoned transaction at any time
         self._idle: list[T] = []
         self._slots = Slots(self.size)
         self._waiters: dict[Loan[T], _Waiter[T]] = {}  # in order of arrival
@@ -204,7 +186,6 @@ class PoolBase[T]:
         """Record that the server is short of connections, so that the pool avoids growing for a while."""
         self._scarce_until_s = time.monotonic() + REST_S
 
-    @unlocks_if_interrupted
     def drop_idle(self) -> None:
         """Close the idle connections."""
         notice_fork()
@@ -214,7 +195,6 @@ class PoolBase[T]:
                 attempt.may_idle = False
         self._disconnect(gone)
 
-    @unlocks_if_interrupted
     def close(self) -> None:
         """Close the idle connections now, and borrowed ones when they are returned. Safe to repeat."""
         notice_fork()
@@ -522,7 +502,6 @@ class Pool[C: Pooled](PoolBase[C]):
         settings = self._name, self._connect, self._wait_s, self._most, self._connect_errors
         return Pool(*settings, warm_up=self._prepare, is_local=self._is_local)
 
-    @unlocks_if_interrupted
     def borrow(self, loan: Loan[C]) -> tuple[C, bool]:
         """Return a connection and whether it is newly opened. Give the loan back even if this raises.
 
@@ -539,7 +518,6 @@ class Pool[C: Pooled](PoolBase[C]):
                 return found, False
         return self._grow(loan, self._connect, self._wait_s, connects_itself=self._is_local)
 
-    @unlocks_if_interrupted
     def give_back(self, loan: Loan[C], *, sound: bool) -> None:
         """End a loan. If its connection is broken, close it and the idle ones, which likely are too.
 

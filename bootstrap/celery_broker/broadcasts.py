@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import logging
 import os
-import threading
 import time
 from collections import deque
 from contextvars import Context
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.backends.locks import new_lock, new_rlock
 from callboard.backends.threads import started
 from callboard.core.celery_broker import broadcasts
 from callboard.core.errors import QueueError, StoreUnavailable
@@ -51,7 +51,7 @@ class EventWriter:
 
     def after_fork(self) -> None:
         """Leave the parent's events to the parent."""
-        self._lock, self._flush_lock = threading.RLock(), threading.Lock()
+        self._lock, self._flush_lock = new_rlock(), new_lock()
         self._events: deque[tuple[str, Broadcast]] = deque()
         self._batch: tuple[str, str, list[Broadcast]] | None = None
         self._size_bytes = self._dropped = self._swept_ms = 0

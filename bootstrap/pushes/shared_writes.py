@@ -7,7 +7,6 @@ written by its caller alone.
 from __future__ import annotations
 
 import math
-import threading
 import time
 from contextvars import copy_context
 from dataclasses import dataclass
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.clock import tag_time_us
 from callboard.backends.handoff import OnDemandThread, PerStore, TaskWaiter, ThreadWaiter, Waiter, wake_all
+from callboard.backends.locks import new_lock
 from callboard.backends.store.lock_waits import waits_briefly
 from callboard.backends.threads import started
 from callboard.core.body import may_have_tags
@@ -113,7 +113,7 @@ class SharedWrites:
         self._begun_s: dict[object, float] = {}  # the shared writes in progress
         self._direct_max: float | None = None
         self._busy_until_s = -math.inf
-        self._taking = threading.Lock()
+        self._taking = new_lock()
         self._thread = OnDemandThread("callboard-pushes", self._start_writes)
 
     def push(self, store: JobStore, job: NewJob, *, exact: bool) -> PushReceipt:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
 from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.backends.locks import new_lock
 from callboard.backends.threads import started
 from callboard.core.durable.streams import Cursor, Piece, topic_of
 from callboard.core.errors import CodecError, ResultTimeout, StoreUnavailable, StreamReset
@@ -212,7 +213,7 @@ class _Hubs:
         renew_in_children(self)
 
     def after_fork(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._hubs = WeakValueDictionary[int, _Hub]()
 
     def join(self, reader: Reader) -> _Hub:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import threading
 from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.locks import new_lock
 from callboard.core import tags
 from callboard.core.body import read_body
 from callboard.core.durable.children import check_keys_of_ancestors
@@ -66,7 +66,7 @@ class RunningWorkflow:
         self._context = context
         self._additions = additions
         self._own_step = step_of(context.job_id)[0].partition(MEMBER)[2]
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._before: dict[str, Counter[bytes]] = {}  # digests of the jobs that only earlier attempts have added
         self._singles: set[str] = set()
         self._added = Workflow()

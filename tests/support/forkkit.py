@@ -23,8 +23,9 @@ if os.environ["HOOKS"] == "no":  # Python still renews its own locks, which a fo
 warnings.filterwarnings("ignore", "This process .* is multi-threaded")
 
 from callboard.backends import forks
+from callboard.backends.locks import new_lock
 
-LOCKS = (type(threading.Lock()), type(threading.RLock()))
+LOCKS = (type(threading.Lock()), type(threading.RLock()), type(new_lock()))
 
 
 def hold_locks(*others):

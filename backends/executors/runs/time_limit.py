@@ -8,6 +8,7 @@ import time
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.locks import new_lock
 from callboard.backends.system import known
 
 if TYPE_CHECKING:
@@ -27,7 +28,7 @@ def raising(due: Sequence[tuple[float, type[BaseException] | Callable[[Interrupt
     if not due:
         yield
         return
-    begun_s, over, lock = time.monotonic(), threading.Event(), threading.Lock()
+    begun_s, over, lock = time.monotonic(), threading.Event(), new_lock()
     with _interrupter() as interrupt:
 
         def watch() -> None:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from callboard.backends.executors.wire import PASSED_LINE_MAX_BYTES, FromProcess, frame
 from callboard.backends.interpreter.log_records import current_record
+from callboard.backends.locks import new_rlock
 from callboard.backends.system import LINUX
 from callboard.core.events import level_name
 from callboard.core.execution.output_limit import RECORD_MAX, OutputLimit, record_texts
@@ -127,7 +128,7 @@ class Output:
         self._lines_per_s = 0
         self._line_max = 0
         self._passes_through = False
-        self._reporting = threading.RLock()  # keeps an older report or line from going out behind a newer one
+        self._reporting = new_rlock()  # keeps an older report or line from going out behind a newer one
         self._timer: threading.Timer | None = None
 
     def install(self) -> None:

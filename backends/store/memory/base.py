@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import threading
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from callboard.backends.locks import new_lock
 from callboard.backends.notifier import Notifier
 from callboard.backends.store import refusals
 from callboard.backends.store.refusals import StoreClosed
@@ -36,7 +36,7 @@ class MemoryBase:
     """
 
     def __init__(self, max_jobs: int, clock: Clock, aging_s: float, retention: Retention) -> None:
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._clock = clock
         self._anchor = Anchor("", clock.boot_s(), clock.wall_s())
         self._max_jobs = max_jobs

@@ -13,6 +13,7 @@ from pymysql.constants import ER
 from pymysql.err import MySQLError
 
 from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.backends.locks import new_lock, new_rlock
 from callboard.backends.notifier import Notifier, keep_connected
 from callboard.backends.socket_notifier import SocketNotifier
 from callboard.backends.store.sql.columns import TakenRow, taken
@@ -86,10 +87,10 @@ class MariadbNotifier:
     def _begin(self) -> None:
         self._sender = secrets.token_hex(8)
         self._listener = Listener(self._connect, self._statements, self._local, self._sender, callers=self._callers)
-        self._lock = threading.RLock()  # used directly: an interrupt in `with condition` can leave it locked
+        self._lock = new_rlock()  # used directly: an interrupt in `with condition` can leave it locked
         self._changed = threading.Condition(self._lock)
         self._unsent: set[str] = set()
-        self._sending = threading.Lock()
+        self._sending = new_lock()
         self._thread: threading.Thread | None = None
 
     def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
@@ -264,7 +265,7 @@ class DispatchedJobs:
         self._session = session
         self._pool = pool
         self._callback = callback
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._last: int | None = None
         with suppress(QueueError):  # jobs up to the first notification are then recovered as if it were lost
             self._last = self._last_assignment()

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakSet
 
 from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.backends.locks import new_lock
 from callboard.backends.threads import started
 from callboard.core.errors import QueueError
 
@@ -53,7 +54,7 @@ class CommitWatcher:
         self._begin()
 
     def _begin(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._open: dict[int, _Pushed] = {}
         self._pushed_s = 0.0
         self._thread: threading.Thread | None = None

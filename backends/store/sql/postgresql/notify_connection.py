@@ -6,7 +6,6 @@ A process may have several stores and clusters there, and each idle connection c
 from __future__ import annotations
 
 import logging
-import threading
 import time
 from contextlib import closing, suppress
 from functools import partial
@@ -16,6 +15,7 @@ from weakref import WeakValueDictionary
 import psycopg
 
 from callboard.backends.forks import renew_in_children
+from callboard.backends.locks import new_lock
 from callboard.backends.notifier import keep_connected
 from callboard.backends.store.sql.poll_interval import PollInterval, is_of_node
 from callboard.backends.system import readable
@@ -46,7 +46,7 @@ class NotifyConnection:
         renew_in_children(self)
 
     def _begin(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._subscribers: tuple[PostgresqlNotifier, ...] = ()
         self._waker: Waker | None = None
 
