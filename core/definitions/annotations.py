@@ -10,6 +10,7 @@ import types
 import typing
 from collections import abc
 from functools import cached_property
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.definitions.custom_types import converters, plain_number
@@ -44,6 +45,7 @@ BATCHED_MARK: Final = "__callboard_batched__"
 _ANYTHING: Final = (Any, object, inspect.Parameter.empty)
 _SCALARS: Final = (None, *(kinds[0] for kinds in PLAIN.values()), *_ANYTHING)
 _OLDER_WORDS: Final = re.compile(r"typing\.(Optional|Union)\[|(?<=pathlib)\._local")
+_NAME_OR_SIGN: Final = re.compile(r"[\w.]+|\S")
 Choices = tuple[tuple[str, frozenset[object]], ...]
 """Arguments that are annotated with `Literal`, each with its allowed values."""
 
@@ -223,11 +225,23 @@ def label(member: Any) -> str:
 def has_label(member: Any, stored: str) -> bool:
     """Return True if a stored name is this type's. Before Python 3.14, unions and paths within it read otherwise."""
     own = label(member)
-    return own == stored or (_OLDER_WORDS.search(stored) is not None and _words(own) == _words(stored))
+    if own == stored or "[" not in stored:
+        return own == stored
+    split = _names_in if _OLDER_WORDS.search(stored) else _NAME_OR_SIGN.findall
+    pairs = zip_longest(split(own), split(stored), fillvalue="")
+    return all(one == other or _lacks_module(one, other) or _lacks_module(other, one) for one, other in pairs)
 
 
-def _words(name: str) -> list[str]:
-    return [word for word in re.findall(r"\w+", _OLDER_WORDS.sub("", name)) if word not in ("None", "NoneType")]
+def _names_in(text: str) -> list[str]:
+    return [name for name in re.findall(r"[\w.]+", _OLDER_WORDS.sub("", text)) if name not in ("None", "NoneType")]
+
+
+def _lacks_module(name: str, full_name: str) -> bool:
+    """Return True if a name is the full one without its module: that of an alias on 3.14, or of a script's class."""
+    module, _, rest = name.partition(".")
+    if module in ("__main__", "__mp_main__"):
+        return full_name.endswith(f".{rest}")
+    return not rest and name.isidentifier() and full_name.endswith(f".{name}")
 
 
 def _name(member: Any) -> str:

@@ -75,7 +75,7 @@ def fault(need: str) -> str:
     if need.startswith(POSITIONAL):
         return f"it does not take {need[1:]} positional arguments"
     name, _, field = need.partition(FIELD)
-    if field:
+    if field and AS not in name:
         return f"{name} has no field {field!r} here"
     name, _, kind = need.partition(AS)
     return f"{name} can't be read as {kind}, which it was pushed as" if kind else f"it takes no argument {name!r}"
@@ -88,7 +88,7 @@ def in_words(need: str) -> str:
     if need.startswith(POSITIONAL):
         return f"takes {need[1:]} positional arguments"
     name, _, field = need.partition(FIELD)
-    if field:
+    if field and AS not in name:
         return f"reads {field} in argument {name}"
     name, _, kind = need.partition(AS)
     return f"takes argument {name}" if not kind or kind == AS_ANNOTATED else f"reads argument {name} as {kind}"

@@ -1,4 +1,4 @@
-"""Arguments and steps' results that were stored under an older Python, which wrote their types' names otherwise."""
+"""Arguments and steps' results that were stored by another Python or a script, which name their types otherwise."""
 
 from decimal import Decimal
 from pathlib import Path
@@ -9,6 +9,10 @@ import callboard
 from callboard import testing
 from callboard.core.definitions import typed_values
 from callboard.core.definitions.annotations import has_label, label
+from callboard.core.definitions.signature_compat import fault, in_words
+
+type Price = Decimal
+type Many[T] = list[T]
 
 OLDER = {
     list[Decimal | None]: "list[typing.Optional[decimal.Decimal]]",
@@ -34,8 +38,34 @@ def test_an_older_name_is_that_of_its_own_type_alone(kind):
     assert [one for one in OLDER if has_label(one, OLDER[kind])] == [kind]
 
 
-def test_a_current_name_must_be_equal():
-    assert not has_label(list[Decimal], label(list[Decimal | None]))
+@pytest.mark.parametrize(
+    ("kind", "stored"),
+    [
+        (list[Price], "list[Price]"),  # Python 3.14
+        (list[Price], f"list[{__name__}.Price]"),  # Python 3.15
+        (Many[Decimal], "Many[decimal.Decimal]"),
+        (Many[Decimal], f"{__name__}.Many[decimal.Decimal]"),
+        (list[Decimal], "list[__main__.Decimal]"),
+        (list[Decimal | None], "list[typing.Optional[__main__.Decimal]]"),
+        (list[type("Line", (), {"__module__": "__main__"})], "list[orders.Line]"),
+    ],
+)
+def test_the_module_of_an_alias_or_of_a_script_s_class_may_differ(kind, stored):
+    assert has_label(kind, stored)
+
+
+@pytest.mark.parametrize(
+    ("kind", "stored"),
+    [
+        (list[Decimal], "list[decimal.Decimal | None]"),
+        (list[Decimal], "list[other.Decimal]"),
+        (list[Decimal], "list[__main__.mal]"),
+        (tuple[Decimal, int], "tuple[decimal.Decimal | int]"),
+        (Decimal, "Outer.Decimal"),
+    ],
+)
+def test_any_other_difference_is_another_type(kind, stored):
+    assert not has_label(kind, stored)
 
 
 def test_a_job_and_its_steps_are_read(monkeypatch):
@@ -45,3 +75,9 @@ def test_a_job_and_its_steps_are_read(monkeypatch):
         assert OLDER[list[Decimal | None]].encode() in queue.store.records([job_id])[0].body
         testing.drain(queue, delayed=True).assert_no_failures()
         assert queue.result(job_id) == repr([Decimal(1), None, Decimal(2), None])
+
+
+def test_a_type_s_module_is_not_taken_for_a_field():
+    need = "prices:list[decimal.Decimal]"
+    assert in_words(need) == "reads argument prices as list[decimal.Decimal]"
+    assert fault(need) == "prices can't be read as list[decimal.Decimal], which it was pushed as"
