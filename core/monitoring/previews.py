@@ -44,10 +44,21 @@ _DEPTH_MAX: Final = 12
 _ITEM_COST: Final = 4
 _INT_BITS: Final = 63
 _PASSWORD_MAX: Final = 2_000
-_URL_PASSWORD: Final = re.compile(rf"(://[^/\s:@]{{0,{_NAME_MAX}}}:)[^/\s]{{1,{_PASSWORD_MAX}}}@")
+_TEXT_END: Final = r'"[,}\]]'
+"""Where a text ends in compact JSON."""
+_URL_PASSWORD: Final = re.compile(
+    rf"(://[^/\s:@]{{0,{_NAME_MAX}}}:)(?!\d+\?\w+=)(?:(?!{_TEXT_END})[^/\s]){{1,{_PASSWORD_MAX}}}@"
+)
+"""A port that a query follows is no password."""
 _OPTION_NAME: Final = re.compile(rf"(?<![\w-])([\w-]{{1,{_NAME_MAX}}})=(?!=)")
-_OPTION_VALUE: Final = re.compile(r"""'[^']{0,4000}'|"[^"]{0,4000}"|\{[^}]{0,4000}\}|[^\s&;]*[^\s&;,)'"]""")
+_OPTION_VALUE: Final = re.compile(
+    r"""'[^']{0,4000}'|"[^"]{0,4000}"|\{[^}]{0,4000}\}|"""
+    rf"""(?:(?!{_TEXT_END}|,[\w-]{{1,{_NAME_MAX}}}=)[^\s&;])+(?<![,)'"])"""
+)
 """A value in quotes or ODBC's braces, or else a word without the punctuation of a sentence around it."""
+_FRAME: Final = re.compile(r'^([ |]{0,200})File "[^\n]*", line \d+[^\n]*(?:\n\1  [^\n]*)+', re.MULTILINE)
+"""A frame of a traceback, with its lines of code."""
+_KEYWORD: Final = re.compile(r"""[(,\n][ |]*\w+=(?![a-z]{0,2}['"])""")
 _QUOTED_FIELD: Final = re.compile(
     rf"""(?P<start>['"](?P<name>[\w-]{{1,{_NAME_MAX}}})['"]: ?b?(?P<quote>['"]))(?:\\.|[^\\\n]){{0,4000}}?(?P=quote)"""
 )
@@ -82,14 +93,23 @@ def without_passwords(text: str, patterns: tuple[str, ...] = MASKED) -> str:
     text = _QUOTED_FIELD.sub(
         lambda field: field["start"] + MASK + field["quote"] if is_secret(field["name"], patterns) else field[0], text
     )
+    if "=" not in text:
+        return text
     parts: list[str] = []
     copied, names = 0, (*patterns, "pwd")  # ODBC's name; that of a field is mostly a directory
-    for option in _OPTION_NAME.finditer(text) if "=" in text else ():
-        is_due = option.start() >= copied and is_secret(option[1], names)
+    code = _expressions_in(text)
+    for option in _OPTION_NAME.finditer(text):
+        is_due = option.start() >= copied and option.end() not in code and is_secret(option[1], names)
         if is_due and (value := _OPTION_VALUE.match(text, option.end())):
             parts += text[copied : value.start()], MASK
             copied = value.end()
     return "".join(parts) + text[copied:]
+
+
+def _expressions_in(text: str) -> set[int]:
+    """Return where the values of keyword arguments begin in the code that tracebacks show, but for literal strings."""
+    frames = _FRAME.finditer(text) if 'File "' in text else ()
+    return {keyword.end() for frame in frames for keyword in _KEYWORD.finditer(text, *frame.span())}
 
 
 def has_mask(text: str) -> bool:

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from callboard.core.codec import decode, encode
-from callboard.core.monitoring.previews import preview, preview_arguments
+from callboard.core.monitoring.previews import preview, preview_arguments, without_passwords
 
 
 @dataclass
@@ -27,6 +27,10 @@ class Login:
         ("sent {'user': 'ada', 'password': 'it\\'s'}", "sent {'user': 'ada', 'password': '***'}"),
         ('401: {"access_token":"a b", "pwd": "/srv"}', '401: {"access_token":"***", "pwd": "/srv"}'),
         ('post(json={"token": token})', 'post(json={"token": token})'),
+        ('got {"next":"/b?page_token=abc","n":17}', 'got {"next":"/b?page_token=***","n":17}'),
+        ('got {"u":"http://h:80","mail":"a@b.c"}', 'got {"u":"http://h:80","mail":"a@b.c"}'),
+        ('http://h:8000?mail=a@b.c, redis://:a?"b@h', "http://h:8000?mail=a@b.c, redis://:***@h"),
+        ('id=1,token=a,b"c,status=failed', "id=1,token=***,status=failed"),
         ({"ssh_private_key": "a", "pwd": "/srv"}, {"ssh_private_key": "***", "pwd": "/srv"}),
         (Login("ada", "1"), {"user": "ada", "pin": "***"}),
         (KeyError("a"), "<KeyError>"),
@@ -35,6 +39,18 @@ class Login:
 )
 def test_secrets_are_masked(value, shown):
     assert preview(value, 100) == shown
+
+
+@pytest.mark.parametrize("margin", ["", "    | "], ids=["alone", "in a group"])
+def test_a_traceback_keeps_its_code_but_for_literal_secrets(margin):
+    text = (
+        f'{margin}  File "shop.py", line 3, in pay\n'
+        f'{margin}    charge(api_key=settings["KEY"], password="hunter2", url="/?token=hunter2")\n'
+        f"{margin}    ~~~~~~^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^\n"
+        f"{margin}ValueError: api_key=hunter2\n"
+        f"{margin}    token=hunter2"
+    )
+    assert without_passwords(text) == text.replace('"hunter2"', "***").replace("hunter2", "***")
 
 
 def test_any_arguments_have_a_small_storable_form():
