@@ -64,6 +64,13 @@ class Scene:
         self.stack.callback(self.client.queue.close)
         return node
 
+    def start_with_idle_slots(self):
+        """A store that takes no more writes would never hear of slots that start late."""
+        node = self.start()
+        sessions = self.client.store.sessions
+        eventually(lambda: any(pool.report.capacity for one in sessions() for pool in one.pools), WAIT_S, "a slot")
+        return node
+
     def push(self, *args):
         """Push a job that holds its slot until the gate opens."""
         return self.place.push("wait_for", "--arg", f"path={self.gate}", *args)
@@ -116,7 +123,7 @@ def scene(tmp_path, capsys, monkeypatch):
 
 def locked_table_on_postgresql(scene):
     scene.use(servers.postgresql())
-    scene.start()
+    scene.start_with_idle_slots()
     job_id = scene.push("--in", "4")
     dump = scene.stack.enter_context(closing(psycopg.connect(scene.url)))
     dump.execute("LOCK TABLE callboard_waits IN SHARE MODE")
@@ -125,7 +132,7 @@ def locked_table_on_postgresql(scene):
 
 def locked_tables_on_mariadb(scene):
     scene.use(servers.mariadb())
-    scene.start()
+    scene.start_with_idle_slots()
     job_id = scene.push("--in", "4")
     dump = scene.stack.enter_context(closing(mariadbserver.connect(scene.url))).cursor()
     dump.execute("FLUSH TABLES WITH READ LOCK")
@@ -154,7 +161,7 @@ def read_only_redis_while_all_slots_were_busy(scene):
 
 
 def full_disk(scene):
-    pid = scene.start().process.pid
+    pid = scene.start_with_idle_slots().process.pid
     job_id = scene.push("--in", "4")
     before = resource.prlimit(pid, resource.RLIMIT_FSIZE, (512, resource.RLIM_INFINITY))
     return job_id, lambda: resource.prlimit(pid, resource.RLIMIT_FSIZE, before)
