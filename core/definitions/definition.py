@@ -132,13 +132,8 @@ class JobDefinition(NamedTuple):
         Raises:
             InvalidArgument: The arguments do not fit the signature.
         """
-        callee = self.callee
-        if callee.outer is None and callee.parameters is not None:  # the fast path, for nearly all jobs
-            plain = callee.parameters.bind(args, kwargs)
-            if plain is not None:
-                return BoundJob(self, plain)
         try:
-            arguments, by_place = callee.bind(args, kwargs)
+            arguments, by_place = self.callee.bind(args, kwargs)
         except TypeError as error:
             raise InvalidArgument(
                 f"job {self.name!r}: {error}; it takes {self.signature}{self._options_hint(kwargs)}", job=self.name

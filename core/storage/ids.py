@@ -22,8 +22,6 @@ HEAD: Final = "*"
 """The suffix that turns a head into a batch's id. No job's id contains it."""
 _HEAD_DIGITS: Final = 28
 _COUNTING: Final = re.compile(r"[0-9a-f]{12}f[0-9a-f]{15}0[0-9a-f]{3}")
-_HEX: Final = "0123456789abcdef"
-_LAST_TWO: Final = tuple(high + low for high in _HEX for low in _HEX)
 
 MEMBER: Final = "~"
 """The separator in the ids of a workflow's jobs, `FLOW~step` or `FLOW~step~17`. Users' ids can't contain it."""
@@ -120,8 +118,5 @@ def ids_from(job_id: str, jobs: int) -> list[str]:
     """Return `jobs` sequential ids, starting with this one."""
     if jobs == 1:
         return [job_id]
-    first, ids = int(job_id[_HEAD_DIGITS:], 16), list[str]()
-    for at in range(first & ~0xFF, first + jobs, 0x100):  # concatenation is five times faster than formatting
-        begin = f"{job_id[:_HEAD_DIGITS]}{at >> 8:02x}"
-        ids += [begin + end for end in _LAST_TWO[max(first - at, 0) : first + jobs - at]]
-    return ids
+    head, first = job_id[:_HEAD_DIGITS], int(job_id[_HEAD_DIGITS:], 16)
+    return [f"{head}{position:04x}" for position in range(first, first + jobs)]
