@@ -67,10 +67,7 @@ def fixed_fields(kind: Any) -> tuple[str, ...]:
 
 def contents_of(value: Any) -> Contents | None:
     """Return a value's items or fields, or None if it is not looked into."""
-    kind: Any = type(value)  # not isinstance: that would evaluate a lazy object
-    if kind is dict or kind is list:  # the usual cases
-        return value.copy()  # type: ignore[no-any-return]  # a call of `cast` would double its time
-    match shape_of_class(kind):
+    match shape_of_class(type(value)):  # not isinstance: that would evaluate a lazy object
         case "sequence":
             return list(value)
         case "mapping":
