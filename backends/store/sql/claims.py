@@ -52,7 +52,6 @@ class Chosen(NamedTuple):
 
 _KEY: Final = attrgetter("batch", "till")
 _BATCH_JOBS: Final = attrgetter("batch_jobs")
-_EACH_BYTES: Final = attrgetter("body_bytes")
 _ANY_BYTES: Final = 1 << 62
 _LONG_ROWS: Final = 32
 """A locked multi-job range is awaited only if it is among this many at the head of a wait list."""
@@ -121,13 +120,7 @@ class Choice:
         whole = 0
         head: list[Chosen] = []
         left_bytes = _ANY_BYTES if budget is None else budget.left_bytes
-        singles = rows[: max(0, count)]
-        if sum(map(_BATCH_JOBS, singles)) == len(singles) and (size := sum(map(_EACH_BYTES, singles))) < left_bytes:
-            # fast path of the loop below
-            whole = len(singles)
-            count -= whole
-            left_bytes -= size
-        for row in rows[whole:]:
+        for row in rows:
             if count <= 0 or left_bytes <= 0:
                 break
             jobs = row.till - row.first
