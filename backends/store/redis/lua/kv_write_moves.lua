@@ -1,4 +1,4 @@
--- needs: changing, kv_row, kv_changes, new_waiters
+-- needs: changing, kv_row, kv_changes
 -- A key-value write that moves jobs. Arg = {fence (or false), changes, queue_max, in_round (see round.lua)}. The moves
 -- come in columns: Moves = {change, id, event, delay (in ms), error, needed, stops, leaves, joins, position, unchanged}.
 -- The last has false, or Unchanged = {pushed, token, wait_list}.
@@ -6,16 +6,13 @@
 if A[Arg.fence] and not leads(A[Arg.fence][Fence.epoch], A[Arg.fence][Fence.owner]) then return stale() end
 local OF, IDS, WHAT, DELAYS, ERRORS, NEEDED, STOPS, LEAVES, JOINS, POSITIONS = unpack(A[Arg.changes][Changes.moves])
 IDS = IDS or {}
-local others, JOBS, failed, ready = {}, new_waiters(IDS, WHAT, DELAYS, A[Arg.changes][Changes.rare]), {}, 0
-for _, id in ipairs(IDS) do
-  if not JOBS[id] then others[#others + 1] = id end
-end
-for i, r in ipairs(jobs_by_id(others)) do JOBS[others[i]] = r end
+local JOBS, failed, ready = {}, {}, 0
+for i, r in ipairs(jobs_by_id(IDS)) do JOBS[IDS[i]] = r end
 
 -- As `happens` in core/kv/rules.py.
 local function happens(i, r)
   local event = WHAT[i]
-  if not r or r.state == RUNNING or not (r.is_new or transition(r.state, r.step, event)) then return false end
+  if not r or r.state == RUNNING or not transition(r.state, r.step, event) then return false end
   local seen = A[Arg.changes][Changes.moves][Moves.unchanged][i]
   if seen and not (r.batch[Batch.pushed] == seen[Unchanged.pushed] and has_token(r, seen[Unchanged.token])
     and (r.wait_list or '') == seen[Unchanged.wait_list]) then return false end
@@ -31,11 +28,7 @@ local function apply_move(i, r)
   local delay = WHAT[i] == E_ADMIT and POSITIONS[i] ~= 0 and math.min(0, POSITIONS[i] - NOW) or DELAYS[i]
   if WHAT[i] == E_BEGIN and POSITIONS[i] ~= 0 then delay = math.max(0, POSITIONS[i] - NOW) end
   if WHAT[i] == E_RESCHEDULE and POSITIONS[i] ~= 0 then delay = POSITIONS[i] - NOW end
-  if r.is_new then
-    ready = ready + release(r, NOW + delay)
-  elseif move(r, WHAT[i], delay, ERRORS[i], '', JOINS[i], POSITIONS[i]) == READY then
-    ready = ready + 1
-  end
+  if move(r, WHAT[i], delay, ERRORS[i], '', JOINS[i], POSITIONS[i]) == READY then ready = ready + 1 end
 end
 
 for i, id in ipairs(IDS) do
