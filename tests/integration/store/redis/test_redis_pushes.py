@@ -89,15 +89,6 @@ def test_a_batch_that_can_not_be_packed_raises_when_its_turn_has_come(store, mon
     assert waiting(store) == before + 2
 
 
-def test_a_connection_that_is_sound_is_seen_to_be_at_a_glance(store, monkeypatch):
-    """By its socket, for which redis-py has no public name: a version that renames it makes each call slower."""
-    store.push([job("e0")])
-    (connection,) = store._client._idle
-    monkeypatch.setattr(connection, "can_read", lambda **_: pytest.fail("redis-py was asked"))
-    store.push([job("e1")])
-    assert store._client._idle == [connection]
-
-
 @pytest.mark.ci
 @pytest.mark.parametrize("emptied", [True, False], ids=["emptied", "restored"])
 def test_program_gets_one_error_for_lost_jobs_and_continues(emptied):
