@@ -67,7 +67,8 @@ def fixed_fields(kind: Any) -> tuple[str, ...]:
 
 def contents_of(value: Any) -> Contents | None:
     """Return a value's items or fields, or None if it is not looked into."""
-    match shape_of_class(type(value)):  # not isinstance: that would evaluate a lazy object
+    kind: Any = type(value)  # not isinstance: that would evaluate a lazy object
+    match shape_of_class(kind):
         case "sequence":
             return list(value)
         case "mapping":
