@@ -155,7 +155,7 @@ def compare(results: Results, figures: Iterable[Figure] = FIGURES) -> list[Compa
                 Comparison(
                     figure,
                     _cell(results, figure.ours, figure.measure),
-                    f"{_cell(results, peer, name)} ({BY_NAME[peer].title.partition(',')[0]})",
+                    f"{_cell(results, peer, name)} ({BY_NAME[peer].title.partition(', ')[0]})",
                     best / ours if figure.less else ours / best,
                 )
             )
