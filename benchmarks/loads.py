@@ -32,7 +32,8 @@ class Load:
 
 
 BACKLOGS = (
-    Load("backlog plain", "plain jobs", "push_plain", 1_500),
+    # About as long as the peers' drains that it is compared with. In a short one, the workers' wake-up dominates.
+    Load("backlog plain", "plain jobs", "push_plain", 20_000),
     Load("backlog tenants", "100 tenants", "push_tenant", 1_000, groups=100),
     Load("backlog keys", "100 keys", "push_key", 1_000, groups=100),
     Load("backlog one key", "one key", "push_key", 100),
