@@ -265,7 +265,7 @@ def test_the_summary_names_the_batch_size_of_the_best_peer():
         results.add(name, {"drain noop": rate})
     assert r"| 600\* (PgQueuer with batches of 100) | ahead, 1.5 x |" in summary.table(results)
     results.add("pgqueuer-1000", {"drain noop": 3_100})  # a median of 1,800
-    assert "(PgQueuer with batches of 1,000) | **behind, 2.0 x** |" in summary.table(results)
+    assert "(PgQueuer with batches of 1,000) | **behind, 2 x** |" in summary.table(results)
     assert summary.without_backlog(results) == " The backlogs leave out oban-py and awa."
 
 
