@@ -114,7 +114,8 @@ Versions: {versions}.
 
 ## Measured separately
 
-`make bench` does not renew these. Unless noted, they are of version 1.5.0 (commit 85691010), on the same machine.
+`make bench` does not renew these. Unless noted, they are of version 1.5.0 (commit 85691010), on Python 3.11
+and two cores.
 
 **Batched functions.** 320 concurrent requests each push a job and await it. The job embeds 8 to 12 words with
 all-MiniLM-L6-v2 (ONNX, one thread). Medians and ranges of five turns, by `benchmarks/batching.py --turns 5`. The model
@@ -133,6 +134,18 @@ sum of `Pss` in `/proc/PID/smaps_rollup` after eight small jobs on SQLite, and t
 **What a limit delivers.** With free slots, spare CPU and jobs of 100 ms on PostgreSQL, a key uses 99 % of its rate,
 and 98 % of a limit of 3 or 20. A limit of 1 is unused for about 6 ms after each job, and delivers 94 %. Each was
 measured once, by `make day ARGS="rate limit1 limit3 limit20"`, and is within two points of that on three nodes.
+
+**Pushes that meet, on a slow disk.** Of version 2.0.0.dev0 (commit 6bd74c4ca) beside 1.5.0, both on Python 3.14.
+PostgreSQL has a `commit_delay` of 3 ms and `commit_siblings=0`, and one node has 50 `asyncio` slots. Each thread pushes
+empty jobs for two seconds. The table has the median pushes a second of three turns, which differ by up to 42 %.
+
+| pushing | 2.0.0.dev0 | 1.5.0 |
+|---|---|---|
+| 2 threads | 428 | 420 |
+| 4 threads | 775 | 844 |
+| 8 processes | 1,104 | 1,290 |
+| 2 threads, through PgBouncer | 244 | 280 |
+| 8 processes, through PgBouncer | 380 | 438 |
 
 **Cron entries.** Of version 2.0.0.dev0, by `benchmarks/cron_entries.py 1000 100000` on SQLite. Each cell has the
 thread's CPU time and the SQL statements, as medians of nine calls on a busy machine with two cores. An idle leader
