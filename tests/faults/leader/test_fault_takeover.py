@@ -107,8 +107,9 @@ def test_a_client_elsewhere_sees_that_the_only_node_is_dead_once_its_lease_is_ov
         hold(within(lambda: client.status().leader == "n1", SOON_S), "G7", "the living leader is not seen")
         hold(len(client.living()) == 1, "G7", "the living node is not seen")
         death = nodes.kill(nodes.nodes["n1"])
-        hold(within(lambda: not client.status().nodes, SOON_S), "G7", "a dead node is shown as a live one")
-        hold(client.living() == (), "G7", "a job would be said to wait for a dead node")
+        # Each call reads the lease itself. A renewal sent before the kill, or a failed read, can set two calls apart.
+        is_gone = within(lambda: not client.status().nodes and client.living() == (), SOON_S)
+        hold(is_gone, "G7", "a dead node is shown as a live one, or a job would be said to wait for it")
     hold(not nodes.file.ended(death.session), "G7", "somebody ended the session")
 
 
