@@ -449,13 +449,18 @@ class Mover:
         """Return the state change of the workflow's own job, and its error."""
         plan, found = self._plan, stages(self._plan)
         over = OVER.issuperset(found.values())
-        if plan.root in (Root.FAILED, Root.DONE) and not over:
-            end = FlowEnd.REOPEN if plan.root is Root.FAILED else FlowEnd.RESUME
+        is_done = all(stage is Stage.DONE for stage in found.values())
+        if plan.root is Root.FAILED and (is_done or not over):
+            # A retried job may end before its retry is read. The next update then concludes the workflow.
+            self._is_deferred |= is_done
             plan.root = Root.OPEN
-            return end, None
+            return FlowEnd.REOPEN, None
+        if plan.root is Root.DONE and not over:
+            plan.root = Root.OPEN
+            return FlowEnd.RESUME, None
         if plan.root is not Root.OPEN or not over:
             return None, None
-        if all(stage is Stage.DONE for stage in found.values()):
+        if is_done:
             plan.root = Root.DONE
             return FlowEnd.CONCLUDE, None
         if not self._require_whole_feed():

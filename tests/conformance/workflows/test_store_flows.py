@@ -103,6 +103,18 @@ def test_dependent_step_starts_after_the_failed_step_is_retried(rig: Rig):
     assert rig.record("f").error is None
 
 
+def test_it_completes_if_its_retried_job_ends_before_the_leader_hears_of_the_retry(rig: Rig):
+    rig.store.push(jobs_of("f", step("a")))
+    session = rig.node()
+    run(rig, session, "f~a", kind=OutcomeKind.FAILED)
+    settle(rig)
+    assert rig.state("f") is S.FAILED
+    rig.store.retry_failed("f~a", None)
+    run(rig, session, "f~a")
+    settle(rig)
+    assert (rig.state("f"), rig.record("f").error) == (S.COMPLETED, None)
+
+
 def test_workflow_retry_restarts_failed_steps(rig: Rig):
     rig.store.push(jobs_of("f", step("a"), step("c"), step("b", "a"), expires_s=60.0))
     session = rig.node()
