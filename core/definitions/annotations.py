@@ -9,11 +9,13 @@ import re
 import types
 import typing
 from collections import abc
+from contextlib import suppress
 from functools import cached_property
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.definitions.custom_types import converters, plain_number
+from callboard.core.definitions.record_fields import with_types
 from callboard.core.definitions.signatures import annotations_of
 from callboard.core.errors import InvalidArgument, Unserialisable
 
@@ -203,6 +205,27 @@ def members(annotation: Any, *, literals: bool = False) -> Iterator[Any]:
         yield annotation
 
 
+def unaliased(annotation: Any, *, literals: bool = False) -> Iterator[Any]:
+    """Like `members`, with the types behind each alias of a `type` statement in its place."""
+    for member in members(annotation, literals=literals):
+        alias = typing.get_origin(member) or member
+        if type(alias).__name__ == "TypeAliasType":  # typing_extensions has a class of its own
+            given = dict(zip(alias.__type_params__, typing.get_args(member), strict=False))
+            with suppress(NameError):  # such as a name imported only for type checkers
+                yield from unaliased(with_types(alias.__value__, given), literals=literals)
+                continue
+        yield type(None) if member is None else member
+
+
+def stored_types(annotation: Any) -> list[Any]:
+    """Return the types whose label a stored value may have: those written, then those behind their aliases.
+
+    The latter serve where msgspec can't read an alias as a whole, as with a union of two dataclasses.
+    """
+    written = list(members(annotation))
+    return [*written, *(one for one in unaliased(annotation) if one not in written and one is not type(None))]
+
+
 def is_non_plain(annotation: Any) -> bool:
     """Return True if an annotation contains, at any depth, a type that is not plain data."""
     for member in members(annotation):
@@ -261,9 +284,10 @@ def _read(annotation: Any, names: dict[str, Any]) -> Any:
 
 def _batch_result(annotation: Any) -> Any:
     """Return the type of one result in a batched function's list. Its exceptions are raised, and never returned."""
-    if (typing.get_origin(annotation) or annotation) not in (*LISTS, tuple):
+    whole = next(unaliased(annotation))
+    if (typing.get_origin(whole) or whole) not in (*LISTS, tuple):
         return annotation  # the rows of an array are arrays
-    element = next(iter(typing.get_args(annotation)), Any)
+    element = next(iter(typing.get_args(whole)), Any)
     kinds = [kind for kind in members(element) if not (isinstance(kind, type) and issubclass(kind, BaseException))]
     return functools.reduce(operator.or_, kinds) if kinds else None
 

@@ -8,7 +8,7 @@ from dataclasses import fields, is_dataclass
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, get_origin
 
-from callboard.core.definitions.annotations import AS_ANNOTATED, KNOWN, LITERAL, has_label, label, members
+from callboard.core.definitions.annotations import AS_ANNOTATED, KNOWN, LITERAL, has_label, label, members, stored_types
 from callboard.core.definitions.signature_compat import AS, FIELD, JUST, POSITIONAL
 from callboard.core.definitions.signatures import signature_of
 
@@ -54,7 +54,8 @@ def lacking(callee: Callee, annotations: Annotations, calls: InnerCall | None, b
         if need := _misfit(callee.signature, {*given, *body.inputs, *first}):
             return need
     for name, kind in body.types.items():
-        kinds = [one for one in members(annotations.types.get(name)) if kind == AS_ANNOTATED or has_label(one, kind)]
+        found = (members if kind == AS_ANNOTATED else stored_types)(annotations.types.get(name))
+        kinds = [one for one in found if kind == AS_ANNOTATED or has_label(one, kind)]
         if kinds in ([], [None]):
             return f"{name}{AS}{kind}"
         value = given.get(name)
@@ -78,13 +79,13 @@ def more_needs(signature: inspect.Signature, annotations: Annotations, calls: In
     typed = [
         f"{name}{AS}{kind}"
         for name, annotation in annotations.types.items()
-        for kind in (AS_ANNOTATED, *map(label, members(annotation)), *_literal_mark(annotation))
+        for kind in (AS_ANNOTATED, *map(label, stored_types(annotation)), *_literal_mark(annotation))
         if kind not in KNOWN and kind != "NoneType"
     ]
     parts = [
         f"{name}{FIELD}{one}"
         for name, annotation in annotations.types.items()
-        for kind in members(annotation)
+        for kind in stored_types(annotation)
         for one in sorted(_fields(kind))
     ]
     inner = () if calls is None else _met(calls)

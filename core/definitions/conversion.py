@@ -25,10 +25,10 @@ from callboard.core.definitions.annotations import (
     TextForList,
     is_non_plain,
     label,
-    members,
+    unaliased,
 )
 from callboard.core.definitions.custom_types import converters
-from callboard.core.definitions.record_fields import Fields, fields_in, with_types
+from callboard.core.definitions.record_fields import Fields, fields_in
 
 _SCALARS: Final = (str, int, float, type(None), bool, bytes)
 _SETS: Final = (set, frozenset, abc.Set, abc.MutableSet)
@@ -62,7 +62,7 @@ class Rule:
 
     def __init__(self, annotation: Any) -> None:
         """Read the annotation's outermost types."""
-        self._members = list(_unaliased(annotation))
+        self._members = list(unaliased(annotation, literals=True))
         scalars = tuple(kind for one in self._members if one in _SCALARS for kind in (one, *_ALSO_FITS.get(one, ())))
         self.literals = [value for one in self._members if _is_literal(one) for value in typing.get_args(one)]
         self._typed_literals = {(type(value), value) for value in self.literals if type(value) in _SCALARS}
@@ -283,17 +283,6 @@ def _room_after_parts(
             return -1
         room_bytes = parts[key].room_after([one[key] for one in containers if key in one], room_bytes, depth)
     return room_bytes
-
-
-def _unaliased(annotation: Any) -> abc.Iterator[Any]:
-    """Yield the types in an annotation, with those behind each alias of a `type` statement."""
-    for member in members(annotation, literals=True):
-        if type(alias := _origin(member)).__name__ == "TypeAliasType":  # typing_extensions has a class of its own
-            given = dict(zip(alias.__type_params__, typing.get_args(member), strict=False))
-            with suppress(NameError):  # such as a name imported only for type checkers
-                yield from _unaliased(with_types(alias.__value__, given))
-                continue
-        yield type(None) if member is None else member
 
 
 def _rules(annotations: abc.Mapping[Any, Any]) -> dict[Any, Rule]:

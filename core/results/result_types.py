@@ -9,7 +9,7 @@ import typing
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from callboard.core.definitions.annotations import LISTS, MAPS, has_label, is_non_plain, label, members
+from callboard.core.definitions.annotations import LISTS, MAPS, has_label, is_non_plain, label, stored_types, unaliased
 from callboard.core.definitions.time_zones import ZonedPacker
 from callboard.core.errors import CodecError
 from callboard.core.execution.result import Packed, packed_in
@@ -72,7 +72,7 @@ def as_taken(value: Any, annotation: Any = None) -> Any:
 
 
 def _shapes(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
-    return ((typing.get_origin(one) or one, typing.get_args(one)) for one in members(annotation))
+    return ((typing.get_origin(one) or one, typing.get_args(one)) for one in unaliased(annotation))
 
 
 def _of_items(annotation: Any, count: int) -> tuple[Any, list[Any]]:
@@ -93,7 +93,7 @@ def _taken(one: Packed, annotation: Any) -> Any:
     own = "the receiving parameter is annotated with"
     if _return_type(one) is None:
         return _made(one, annotation, own)
-    if any(has_label(member, one.label) for member in members(annotation)):
+    if any(has_label(member, one.label) for member in stored_types(annotation)):
         with suppress(CodecError):  # it may be another type of that name
             return _made(one, annotation, own)
     given = _UNKNOWN

@@ -116,3 +116,46 @@ def test_an_alias_of_a_list_refuses_text():
 def test_a_value_whose_type_only_type_checkers_know_is_refused_with_the_cause():
     with pytest.raises(callboard.QueueError, match=r"\(note: Decimal\), with Decimal imported outside `if TYPE_CH"):
         result_of(total.bind({"price": "1"}, note=Decimal(1)))
+
+
+@dataclass
+class Refund:
+    price: Decimal
+
+
+type Entry = Order | Refund
+type Entries = list[Order]
+
+
+def booked(entry: Entry) -> Entry | None:
+    return entry
+
+
+@callboard.job(name="lazy.book")
+def book(entry: Entry) -> Entry:
+    job = callboard.current_job()
+    entry = job.step("book", booked, entry)
+    job.sleep("so that it is replayed", 60)
+    return entry
+
+
+@pytest.mark.parametrize("entry", [Order(Decimal(1)), Refund(Decimal(1))])
+def test_an_alias_of_a_union_keeps_each_class(entry):
+    assert result_of(book.bind(entry)) == entry
+
+
+@callboard.batched(size=2, wait=0)
+def orders_of(prices: list[int]) -> Entries:
+    return [Order(Decimal(price)) for price in prices]
+
+
+@callboard.job(name="lazy.batched")
+def ordered() -> Order:
+    job = callboard.current_job()
+    order = job.step("order", orders_of, 2)
+    job.sleep("so that it is replayed", 60)
+    return order
+
+
+def test_a_batched_function_may_return_an_alias_of_a_list():
+    assert result_of(ordered.bind()) == Order(Decimal(2))
