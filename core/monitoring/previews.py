@@ -51,14 +51,16 @@ _URL_PASSWORD: Final = re.compile(
 )
 """A port that a query follows is no password."""
 _OPTION_NAME: Final = re.compile(rf"(?<![\w-])([\w-]{{1,{_NAME_MAX}}})=(?!=)")
+_LITERAL: Final = r"""[bfr]{0,2}(?:'[^']{0,4000}'|"[^"]{0,4000}")"""
+_CALL: Final = rf"[\w.]{{1,{_NAME_MAX}}}\("
 _OPTION_VALUE: Final = re.compile(
-    r"""'[^']{0,4000}'|"[^"]{0,4000}"|\{[^}]{0,4000}\}|"""
+    rf"{_LITERAL}|{_CALL}{_LITERAL}(?:, {_LITERAL})?\)|\{{[^}}]{{0,4000}}\}}|"
     rf"""(?:(?!{_TEXT_END}|,[\w-]{{1,{_NAME_MAX}}}=)[^\s&;])+(?<![,)'"])"""
 )
-"""A value in quotes or ODBC's braces, or else a word without the punctuation of a sentence around it."""
+"""A value in quotes, in a call such as `SecretStr("...")` or in ODBC's braces. Or else a word, without punctuation."""
 _FRAME: Final = re.compile(r'^([ |]{0,200})File "[^\n]*", line \d+[^\n]*(?:\n\1  [^\n]*)+', re.MULTILINE)
 """A frame of a traceback, with its lines of code."""
-_KEYWORD: Final = re.compile(r"""[(,\n][ |]*\w+=(?![a-z]{0,2}['"])""")
+_KEYWORD: Final = re.compile(rf"""[(,\n][ |]*\w+=(?!(?:{_CALL})?[a-z]{{0,2}}['"])""")
 _QUOTED_FIELD: Final = re.compile(
     rf"""(?P<start>['"](?P<name>[\w-]{{1,{_NAME_MAX}}})['"]: ?b?(?P<quote>['"]))(?:\\.|[^\\\n]){{0,4000}}?(?P=quote)"""
 )

@@ -53,6 +53,12 @@ def test_a_traceback_keeps_its_code_but_for_literal_secrets(margin):
     assert without_passwords(text) == text.replace('"hunter2"', "***").replace("hunter2", "***")
 
 
+@pytest.mark.parametrize("value", ['SecretStr("two words")', "os.getenv('PW', 'two words')", 'b"two words"'])
+def test_a_traceback_hides_a_literal_secret_within_a_call(value):
+    text = '  File "shop.py", line 3, in pay\n    charge(password={}, amount=total(cart))\n'
+    assert without_passwords(text.format(value)) == text.format("***")
+
+
 def test_any_arguments_have_a_small_storable_form():
     circle = []
     circle += [circle, circle]
