@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
 from callboard.backends.forks import notice_fork, renew_in_children
-from callboard.backends.locks import new_lock
+from callboard.backends.locks import new_lock, new_rlock
 from callboard.backends.threads import started
 from callboard.core.durable.streams import Cursor, Piece, topic_of
 from callboard.core.errors import CodecError, ResultTimeout, StoreUnavailable, StreamReset
@@ -136,28 +136,29 @@ class _Hub:
         self._readers = {first}
         self._subscriptions: dict[str, Subscription] = {}
         self._notified: set[str] = set()
-        self._changed = threading.Condition()
+        self._lock = new_rlock()  # an interrupt can leave `with` on a Condition holding it
+        self._changed = threading.Condition(self._lock)
         self._is_over = False
         contextvars.Context().run(started, self._run, "callboard-streams")  # a job may read, and end before it
 
     def join(self, reader: Reader) -> bool:
-        with self._changed:
+        with self._lock:
             self._readers.add(reader)
             return not self._is_over
 
     def leave(self, reader: Reader) -> None:
-        with self._changed:
+        with self._lock:
             self._readers.discard(reader)
             self._changed.notify()
 
     def ask(self, reader: Reader) -> Future[list[Piece]]:
-        with self._changed:
+        with self._lock:
             reader.page = page = Future[list[Piece]]()
             self._changed.notify()
             return page
 
     def _notify(self, topic: str) -> None:
-        with self._changed:
+        with self._lock:
             self._notified.add(topic)
             self._changed.notify()
 
@@ -175,7 +176,7 @@ class _Hub:
 
     def _wait(self) -> list[Reader]:
         """Return the readers to read for; none once all have left."""
-        with self._changed:
+        with self._lock:
             while readers := self._readers.copy():  # the garbage collector may close a reader in this thread
                 now_s, notified, self._notified = time.monotonic(), self._notified, set[str]()
                 for reader in readers:

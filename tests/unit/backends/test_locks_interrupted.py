@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import threading
 from contextlib import suppress
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,6 +14,7 @@ from callboard.backends.forks import ProcessLock
 from callboard.backends.interpreter.thread_interrupt import Target
 from callboard.core.errors import TimeLimitExceeded
 from callboard.core.records import Token
+from callboard.reads.streams import _Hub
 
 WAIT_S = 20.0
 
@@ -58,6 +60,19 @@ def test_a_timeout_in_a_progress_report_leaves_the_output_to_other_jobs():
 
     with ours, theirs:
         assert is_free_after_interrupt(output._reporting, take)
+
+
+def test_a_timeout_of_a_stream_s_reader_leaves_the_streams_to_other_jobs():
+    first, second = Mock(page=None, is_notified=False), Mock(page=None, is_notified=False)
+    hub = _Hub(Mock(), first)
+
+    def take(announce):
+        announce()
+        hub.join(second)
+
+    assert is_free_after_interrupt(hub._lock, take)
+    hub.leave(first)
+    hub.leave(second)
 
 
 def test_an_error_in_the_block_releases_the_lock_and_is_raised():
