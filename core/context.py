@@ -96,8 +96,7 @@ class JobContext(NamedTuple):
         """The tick of a cron job, and otherwise the time at which the job was first due, in UTC.
 
         It is the same in a late run and in a retry. A job that no tick has pushed reads it from the store once in each
-        later run, which may raise StoreUnavailable. Once its history of 20 runs is full, it gets the time of its push,
-        with a warning.
+        later run, which may raise StoreUnavailable.
         """
         from callboard.core.scheduling.schedule import tick_of  # noqa: PLC0415 - loads cronsim
 

@@ -43,8 +43,9 @@ def encode_run(run: RunRecord) -> bytes:
         run.ended_ms,
         run.end[:_TEXT_MAX],
     ]
-    whole = encode([*fields, error, run.due_ms], max_bytes=HISTORY_MAX_BYTES * 4, what="history")
-    return whole if len(whole) <= RUN_MAX_BYTES else encode([*fields, b"", run.due_ms], what="history")
+    dues_ms = [run.due_ms] if run.first_due_ms is None else [run.due_ms, run.first_due_ms]
+    whole = encode([*fields, error, *dues_ms], max_bytes=HISTORY_MAX_BYTES * 4, what="history")
+    return whole if len(whole) <= RUN_MAX_BYTES else encode([*fields, b"", *dues_ms], what="history")
 
 
 def decode_run(data: bytes) -> RunRecord:
@@ -77,6 +78,7 @@ def decode_run(data: bytes) -> RunRecord:
                 end[:_TEXT_MAX],
                 error or None,
                 due_ms,
+                more[1] if len(more) > 1 and type(more[1]) is int else None,
             )
         case _:
             raise CodecError("not a run of a job: it is an array of nine")
@@ -94,9 +96,10 @@ def add_run(history: bytes | None, run: RunRecord) -> bytes:
         runs = _split(history)
     except CodecError:
         runs = []
-    if len(runs) == HISTORY_MAX and not may_have_run([run]):
-        earlier = runs_in(history)
-        if may_have_run(earlier[:1]) and not may_have_run(earlier[1:]):
+    is_half_full = len(runs) * 2 >= HISTORY_MAX or (len(history or b"") + len(run.error or b"")) * 2 > HISTORY_MAX_BYTES
+    if is_half_full and (earlier := runs_in(history)):
+        run = run._replace(first_due_ms=_first_due_ms(earlier))
+        if len(runs) == HISTORY_MAX and may_have_run(earlier[:1]) and not may_have_run([*earlier[1:], run]):
             del runs[1]
     return _join([*runs, encode_run(run)])
 
@@ -130,11 +133,15 @@ def runs_in(history: bytes | None) -> tuple[RunRecord, ...]:
         return ()
 
 
-def first_due_ms(job: JobRecord) -> int | None:
-    """Return the time at which a job's first run was due. None if its history may have dropped that run."""
-    if len(job.history) >= HISTORY_MAX or len(job.history) < job.attempts:
-        return None
-    return (job.history[0].due_ms if job.history else job.due_ms) or job.pushed_ms
+def first_due_ms(job: JobRecord) -> int:
+    """Return the time at which a job's first run was due, or that of its push if its history does not tell."""
+    return (_first_due_ms(job.history, job.attempts) if job.history or job.attempts else job.due_ms) or job.pushed_ms
+
+
+def _first_due_ms(runs: Sequence[RunRecord], attempts: int = 0) -> int:
+    """Return 0 if the first run may have been dropped before a later one took over its due time."""
+    whole_ms = runs[0].due_ms if attempts <= len(runs) < HISTORY_MAX else 0
+    return next((run.first_due_ms for run in runs if run.first_due_ms is not None), whole_ms)
 
 
 def is_woken(history: bytes | None) -> bool:

@@ -25,7 +25,6 @@ from callboard.core.execution.runs import Discard, EndKind
 from callboard.core.execution.stopping import stop_in, unwrapped
 from callboard.core.records import ErrorRecord, Step, TakenJob, Token
 from callboard.core.registry import registry
-from callboard.core.soft_warnings import log_once
 from callboard.core.storage.history import first_due_ms
 from callboard.core.storage.ids import id_after, is_fresh
 
@@ -169,12 +168,7 @@ class Run(Execution):
         job = self.job
         if job.first_run or (record := engine.store_of_jobs().job(self.context.job_id)) is None:
             return job.due_ms or job.pushed_ms
-        if (found := first_due_ms(record)) is None:
-            log_once(
-                f"a job {job.name!r} has had more runs than its history keeps, so its scheduled_at is the time of its "
-                "push: if it is pushed with a delay, read scheduled_at in a step"
-            )
-        return found or job.pushed_ms
+        return first_due_ms(record)
 
     @property
     def spare_slots(self) -> int:

@@ -226,6 +226,7 @@ def _history_fields(run: RunRecord) -> list[object]:
         run.error or b"",
         offset,
         run.due_ms,
+        *([] if run.first_due_ms is None else [run.first_due_ms]),
     ]
 
 

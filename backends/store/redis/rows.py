@@ -328,6 +328,7 @@ def _run(fields: Any) -> RunRecord:
         end.decode()[:_TEXT_MAX],
         error or None,
         int(due_ms),
+        *map(int, added[2:3]),
     )
 
 

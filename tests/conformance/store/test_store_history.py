@@ -8,7 +8,7 @@ from storekit import BOOM, KEEPING, Rig
 from callboard.core.error_record import decode_error
 from callboard.core.lifecycle import Event
 from callboard.core.records import Assignment, JobState, OutcomeKind, Plan, RunRecord
-from callboard.core.storage.history import HISTORY_MAX
+from callboard.core.storage.history import HISTORY_MAX, first_due_ms
 
 ENDS = {
     OutcomeKind.RETRY: Event.RETRY,
@@ -291,6 +291,18 @@ def test_long_errors_leave_room_for_few(rig: Rig):
     assert 1 <= len(runs) <= 4
     assert runs[-1].error == error
     assert runs[-1].token == rig.record("a").token
+
+
+@pytest.mark.parametrize(("error", "runs"), [(BOOM, 2 * HISTORY_MAX + 2), (b"x" * 33_000, 4)], ids=["many", "long"])
+def test_the_first_due_time_outlasts_the_first_run(rig: Rig, error: bytes, runs: int):
+    rig.push("a", max_attempts=99, delay_s=5.0)
+    due_ms, session = rig.record("a").due_ms, rig.node()
+    rig.clock.advance(5.0)
+    rig.store.promote_due(rig.epoch, 1)
+    for _ in range(runs):
+        rig.clock.advance(0.01)
+        rig.succeed(session, rig.run_one(session), OutcomeKind.RETRY, error=error)
+        assert first_due_ms(rig.record("a")) == due_ms
 
 
 def test_job_list_includes_the_history(rig: Rig):

@@ -5,7 +5,7 @@
 -- Held = {epoch, queue, pool, assigned, taken, started, range, result_ttl (or -1)}, an assignment's row
 -- End = {jobs, state, finished, flags, results_until, epoch, assignment, offset, done, node, assigned, taken, started}
 -- Life = {attempts, losses, doubts, step, flags, due, epoch, assignment, offset, done, node, assigned, taken, started}
--- Run = {epoch, seq, node, assigned, taken, started, ended, event, error, offset, due}, in a job's history
+-- Run = {epoch, seq, node, assigned, taken, started, ended, event, error, offset, due, first_due}, in a job's history
 -- Entry = {version, wait_list, position, data}; Feed = {number, id, state, data}; NewFeed = {id, state, data}
 -- Pool = {name, shares, slots, capacity}; Share = {queue, weight}
 -- Fence = {epoch, owner}; Token = {epoch, assignment, offset}

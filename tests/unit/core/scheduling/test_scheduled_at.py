@@ -44,8 +44,7 @@ def test_retries_keep_the_first_due_time(queue, delay):
     assert seen == [due_at] * 3
 
 
-def test_beyond_the_history_it_is_the_time_of_the_push_with_a_warning(queue, caplog):
+def test_it_outlasts_the_history(queue):
     job = queue.job(queue.push(notes_its_schedule.bind(), delay=5, max_attempts=HISTORY_MAX + 2))
     drain(queue, delayed=True)
-    assert seen == [job.due_at] * HISTORY_MAX + [job.pushed_at] * 2
-    assert caplog.text.count("read scheduled_at in a step") == 1
+    assert seen == [job.due_at] * (HISTORY_MAX + 2)

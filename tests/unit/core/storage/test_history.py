@@ -30,6 +30,7 @@ RUNS = st.builds(
     st.text(max_size=30),
     st.none() | st.binary(min_size=1, max_size=2_000),
     st.integers(0, 2**45),
+    st.none(),
 )
 
 
@@ -40,7 +41,7 @@ def test_the_newest_runs_come_back_as_they_were(runs):
     for run in runs:
         history = add_run(history, run)
     kept = decode_history(history)
-    assert list(kept) == runs[len(runs) - len(kept) :]
+    assert [run._replace(first_due_ms=None) for run in kept] == runs[len(runs) - len(kept) :]
     assert len(kept) == min(len(runs), HISTORY_MAX)
 
 
