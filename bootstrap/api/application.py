@@ -79,7 +79,7 @@ _BELOW_JOB: Final = {
 }
 
 
-def api(
+def api(  # noqa: PLR0913 - one keyword per setting
     store: str = DEFAULT_STORE,
     cluster: str | None = None,
     *,
@@ -89,6 +89,7 @@ def api(
     streams_max: int = STREAMS_MAX,
     cluster_key: str | None = None,
     shared_keys: Iterable[str] = (),
+    masks: Iterable[str] = (),
 ) -> Api:
     """Return the HTTP API as an ASGI application, to mount or to serve. It needs `CALLBOARD_API_KEY`.
 
@@ -102,6 +103,8 @@ def api(
         cluster_key: The key of the nodes' messages, if it is not in the environment.
         shared_keys: Patterns of keys and tags, as in the jobs' definitions, that any token may fill in with any
             arguments, such as "host:{host}".
+        masks: Names of details to mask in approvals, such as "iban", besides the built-in ones and those of
+            `web_masks`.
 
     Returns:
         The application. It runs on asyncio, and needs no lifespan events.
@@ -120,6 +123,7 @@ def api(
         rate_per_s,
         streams_max,
         shared_keys,
+        masks,
     )
 
 
@@ -134,6 +138,7 @@ class Api:
         rate_per_s: int,
         streams_max: int,
         shared_keys: Iterable[str] = (),
+        masks: Iterable[str] = (),
     ) -> None:
         """Check the settings, as `api` describes them."""
         self._keys = api_keys()
@@ -146,7 +151,8 @@ class Api:
                     f"such as https://shop.example.org, not {origin[:100]!r}"
                 )
         quotas = Quotas(whole(rate_per_s, "the rate", 1, _LIMIT_MAX), whole(streams_max, "streams_max", 1, _LIMIT_MAX))
-        self._service = Service(client, Offers(jobs), quotas, KeyScopes(several(shared_keys, "shared_keys")))
+        scopes = KeyScopes(several(shared_keys, "shared_keys"))
+        self._service = Service(client, Offers(jobs), quotas, scopes, several(masks, "masks"))
         self._app: ASGIApp = (
             self._serve
             if not allowed

@@ -51,7 +51,7 @@ def is_closed(call: ApiCall, job: JobRecord) -> bool:
     )
 
 
-def as_page(found: Iterable[Approval], after: int | None = None) -> ApprovalPage:
+def as_page(found: Iterable[Approval], masks: tuple[str, ...], after: int | None = None) -> ApprovalPage:
     """Return the body of a list."""
     return ApprovalPage(
         [
@@ -61,7 +61,7 @@ def as_page(found: Iterable[Approval], after: int | None = None) -> ApprovalPage
                 one.tenant,
                 one.name,
                 one.question or one.summary,
-                masked(one.details),
+                masked(one.details, masks),
                 one.asked_at,
                 one.expires_at,
             )

@@ -309,12 +309,12 @@ def list_approvals(call: ApiCall) -> Response:
     """Return a page of the open approvals that the token covers."""
     first = _query(call, _PageQuery).first
     found, after = read_page(call.service.client.store, cast("ApiToken", call.grant).tenant, first)
-    return json_response(approvals.as_page(approvals.visible(call.grant, found), after))
+    return json_response(approvals.as_page(approvals.visible(call.grant, found), call.service.masks, after))
 
 
 async def job_approvals(call: ApiCall) -> Response:
     """Return the open approvals of the job and its descendants."""
-    return await call.service.run(lambda: json_response(approvals.as_page(approvals.of_job(call))))
+    return await call.service.run(lambda: json_response(approvals.as_page(approvals.of_job(call), call.service.masks)))
 
 
 @_in_thread_with_body
@@ -339,7 +339,7 @@ def ask(call: ApiCall) -> Response:
     if store.job_states([flow]).get(flow) not in (None, *LIVE):
         raise _ended()
     if found := approvals.of_job(call):
-        return page("Do you approve?", "The first answer holds.", forms=approval_forms(found))
+        return page("Do you approve?", "The first answer holds.", forms=approval_forms(found, call.service.masks))
     if not call.event:
         return page(*_NONE_OPEN)
     question = read_question(store, job.id, call.event)
@@ -393,7 +393,7 @@ def answer(call: ApiCall, data: bytes) -> Response:
         is_awaited = _is_awaited(call, job)
         if (accepted := _send(call, word == "yes", reason)) and not is_awaited:
             return page("Not awaited", f"You answered {word}. {_NOT_WAITING}")
-    others = approval_forms(approvals.of_job(call)) if key else ""
+    others = approval_forms(approvals.of_job(call), call.service.masks) if key else ""
     more = " This is still open:" if others else ""
     if accepted:
         return page("Thank you", f"Your answer is recorded: {word}.{more}", forms=others)

@@ -56,16 +56,16 @@ def form(key: str = "") -> str:
     )
 
 
-def approval_forms(approvals: Sequence[Approval]) -> str:
+def approval_forms(approvals: Sequence[Approval], masks: tuple[str, ...]) -> str:
     """Return each question with its details and its form."""
     more = len(approvals) - PAGE_JOBS
     footer = f"<p>{more:,} more follow after these.</p>" if more > 0 else ""
-    return "".join(map(_section, approvals[:PAGE_JOBS])) + footer
+    return "".join(_section(one, masks) for one in approvals[:PAGE_JOBS]) + footer
 
 
-def _section(approval: Approval) -> str:
+def _section(approval: Approval, masks: tuple[str, ...]) -> str:
     details = "".join(
-        f"<dt>{escape(name)}</dt><dd>{escape(text)}</dd>" for name, text in detail_texts(approval.details)
+        f"<dt>{escape(name)}</dt><dd>{escape(text)}</dd>" for name, text in detail_texts(approval.details, masks)
     )
     until = "" if approval.expires_at is None else f", open until {approval.expires_at:%d %b %Y, %H:%M} UTC"
     return (

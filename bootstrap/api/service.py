@@ -18,9 +18,11 @@ from callboard.api.problems import LOG, Refusal
 from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.store_threads import push_threads_of, threads_of
 from callboard.config.api_tokens import now_ms
+from callboard.config.own_masks import own_masks
 from callboard.core.errors import QueueError
 from callboard.core.grants import SIGNED, ApiToken
 from callboard.core.monitoring.changes import Changed, record
+from callboard.core.monitoring.previews import patterns_with
 from callboard.core.revocations import read_revocations
 
 if TYPE_CHECKING:
@@ -133,7 +135,10 @@ class Service:
         closing: The server is about to stop, so open requests end.
     """
 
-    def __init__(self, client: Callable[[], Client], offers: Offers, quotas: Quotas, scopes: KeyScopes) -> None:
+    def __init__(
+        self, client: Callable[[], Client], offers: Offers, quotas: Quotas, scopes: KeyScopes, masks: tuple[str, ...]
+    ) -> None:
+        self._own_masks = masks
         self._make_client, self.offers, self.quotas, self.scopes = client, offers, quotas, scopes
         self.changes = ChangeCounter()
         self.streamed = Counter[str]()
@@ -146,6 +151,11 @@ class Service:
     def client(self) -> Client:
         """The cluster's client. Its first use may block, so `run` sees to that in a thread."""
         return self._make_client()
+
+    @cached_property
+    def masks(self) -> tuple[str, ...]:
+        """The names that approvals mask. Read at first use, since Django may be set up after the API is made."""
+        return patterns_with(own_masks(self._own_masks))
 
     async def run[T](self, call: Callable[[], T], *, shares_write: bool = False) -> T:
         """Run a blocking call in one of the store's threads."""

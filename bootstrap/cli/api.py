@@ -33,7 +33,9 @@ from callboard.core.monitoring.changes import API_REVOKE, Changed, record
 
 
 @click.group("api", cls=SubGroup, invoke_without_command=True, epilog=EXIT_CODES)
-@setting_options("app", "api_address", "api_jobs", "api_origins", "api_rate", "api_streams_max", "api_shared_keys")
+@setting_options(
+    "app", "api_address", "api_jobs", "api_origins", "api_rate", "api_streams_max", "api_shared_keys", "web_masks"
+)
 @store_options
 @click.pass_context
 def api(ctx: click.Context, /, **flags: Any) -> None:
@@ -70,6 +72,7 @@ def _serve(config: Config) -> None:
         RATE_PER_S if rate is None else rate,
         streams,
         config.get("api_shared_keys") or (),
+        config.get("web_masks") or (),
     )
     client.store.store_now_ms()  # a wrong address fails the start, not the first request
     raise_file_limit()  # each stream has a socket, and the usual limit is 1,024

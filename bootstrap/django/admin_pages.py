@@ -16,6 +16,7 @@ from django.urls import reverse
 from django.utils.text import capfirst
 from django.utils.translation import gettext
 
+from callboard.config.own_masks import own_masks
 from callboard.core.monitoring.previews import patterns_with
 from callboard.core.registry import registry
 from callboard.django import conf
@@ -104,7 +105,7 @@ def need(*, allowed: bool) -> None:
 
 def masks() -> Masks:
     """Return the mask over secrets, as on the dashboard."""
-    return Masks(patterns_with(conf.given().get("web_masks", ())), _task_names)
+    return Masks(patterns_with(own_masks(conf.given().get("web_masks", ()))), _task_names)
 
 
 def _task_names(task: str) -> Sequence[str]:

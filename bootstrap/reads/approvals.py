@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.config.own_masks import own_masks
 from callboard.core.checks import lookup_id, text, whole
 from callboard.core.durable.approvals import Prompt, index_page, open_waits, prompt_in, question_id
 from callboard.core.durable.events import awaited_at
@@ -16,7 +17,7 @@ from callboard.core.grants import LINK_MAX_S
 from callboard.core.kv.kinds import APPROVAL, DATA
 from callboard.core.kv.store import entries_by_id
 from callboard.core.monitoring.overview import Total
-from callboard.core.monitoring.previews import CUT, MASKED, preview
+from callboard.core.monitoring.previews import CUT, patterns_with, preview
 from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.key_lists import tenant_and_keys
 from callboard.core.storage.store_clock import instant
@@ -68,7 +69,9 @@ class Approval:
     @property
     def summary(self) -> str:
         """One line for people, with secrets masked, such as "refund (order: 60, cents: 500)"."""
-        return f"(it can't be read: {self.unreadable})" if self.unreadable else summary_of(self.question, self.details)
+        if self.unreadable:
+            return f"(it can't be read: {self.unreadable})"
+        return summary_of(self.question, self.details, patterns_with(own_masks()))
 
     def link(self, by: str = "", expires: float | timedelta | None = None) -> str:
         """Return a signed URL whose page shows this question, and takes an answer and a reason. Raises as `Queue.link`.
@@ -95,12 +98,12 @@ def key_of(approval: Approval) -> str:
     return f"{question_id(approval.job_id, approval.name)} {approval.asked_at.isoformat()}"
 
 
-def masked(details: dict[str, Any], masks: tuple[str, ...] = MASKED) -> dict[str, Any]:
+def masked(details: dict[str, Any], masks: tuple[str, ...]) -> dict[str, Any]:
     """Return all details as JSON's types, with secrets masked."""
     return dict(preview(details, _WHOLE, masks))
 
 
-def detail_texts(details: dict[str, Any], masks: tuple[str, ...] = MASKED) -> list[tuple[str, str]]:
+def detail_texts(details: dict[str, Any], masks: tuple[str, ...]) -> list[tuple[str, str]]:
     """Return each detail's name and whole text, with secrets masked and control characters made visible."""
     return [
         (printable(name), printable_lines(value) if isinstance(value, str) else json_text(value))
@@ -108,7 +111,7 @@ def detail_texts(details: dict[str, Any], masks: tuple[str, ...] = MASKED) -> li
     ]
 
 
-def summary_of(question: str, details: dict[str, Any], masks: tuple[str, ...] = MASKED) -> str:
+def summary_of(question: str, details: dict[str, Any], masks: tuple[str, ...]) -> str:
     """Return a question and the first of its details on one line."""
     line = ", ".join(f"{name}: {value}" for name, value in detail_texts(details, masks))
     if len(line) > _SUMMARY_MAX:

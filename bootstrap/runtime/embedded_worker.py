@@ -18,6 +18,7 @@ from callboard.config.addresses import service_of
 from callboard.config.connection_budget import CONNECTIONS_MAX
 from callboard.config.executors import EXECUTORS, executor_of, parse_executors, split_executors, unused_executors
 from callboard.config.local_defaults import cluster_beside
+from callboard.config.own_masks import own_masks
 from callboard.config.settings import NodeSettings, default_node_name
 from callboard.config.stores import open_cluster
 from callboard.core.body import decode_body
@@ -78,6 +79,7 @@ class WorkerConfig:
             other queues share `concurrency`.
         executors: The executor of a queue's pool, where it is not `executor`, such as `{"api": "asyncio"}`.
         extra_processes: The most extra processes in which a thread or asyncio pool runs lost jobs. Defaults to 1.
+        masks: Names whose values the log masks, such as "iban", besides the built-in ones and those of `web_masks`.
     """
 
     concurrency: int = 5
@@ -103,6 +105,7 @@ class WorkerConfig:
     pools: Mapping[str, int] | None = field(default=None, hash=False)
     executors: Mapping[str, str] | None = field(default=None, hash=False)
     extra_processes: int = EXTRA_PROCESSES
+    masks: tuple[str, ...] = ()
 
     def pool(self, queues: Sequence[str]) -> PoolConfig:
         """Return the pool configuration for these settings.
@@ -435,6 +438,7 @@ class Worker:
             executor=self.config.executor,
             log_level=self.config.log_level,
             log_style=self.config.log_style,
+            masks=own_masks(self.config.masks),
             job_secrets=several(self.config.job_secrets, "job_secrets"),
             disabled_patches=several(self.config.disabled_patches, "disabled_patches"),
             connections_max=self.config.connections_max,

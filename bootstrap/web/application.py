@@ -19,6 +19,7 @@ from starlette.routing import Route
 
 from callboard.backends.executors.runs.django_db import django_connections, uses_django
 from callboard.client import Client
+from callboard.config.own_masks import own_masks
 from callboard.config.settings import DEFAULT_STORE
 from callboard.core.checks import did_you_mean, single_values
 from callboard.core.cluster.command_check import BY_MAX
@@ -205,7 +206,7 @@ def app(  # noqa: PLR0913 - one keyword per setting
         cluster_key: The key that authenticates the nodes' messages, if they use one.
         arguments: The lowest role that may see job arguments, results, output and error messages.
         masks: Names of arguments, headers and fields to mask on every page, such as "iban" or "card_*". Passwords,
-            secrets and tokens are always masked.
+            secrets, tokens and the names in the setting `web_masks` are always masked.
         name: The installation's name, such as "production", shown on every page and confirmation. At most 40
             characters.
         colour: The header's colour: "green" (the default), "red", "amber", "blue", "violet" or "grey".
@@ -218,7 +219,7 @@ def app(  # noqa: PLR0913 - one keyword per setting
     """
     seeing, installation = role_of(arguments), installation_of(name, colour)
     client = Client(store, cluster, cluster_key=cluster_key)
-    return Site(client, login, seeing=seeing, masks=masks, installation=installation).application(hosts)
+    return Site(client, login, seeing=seeing, masks=own_masks(masks), installation=installation).application(hosts)
 
 
 class Site:

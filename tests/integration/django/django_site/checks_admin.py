@@ -96,6 +96,18 @@ class Admin(TestCase):
             text = self.client.get(f"/admin/callboard/job/{page}").content.decode()
             self.assertEqual([word in text for word in ("hunter2", "k-4711", "v-4711")], [False, False, True], page)
 
+    @mock.patch.dict("os.environ", CALLBOARD_WEB_MASKS="keys")
+    def test_admin_masks_the_names_of_the_variable(self):
+        self.sign_in("change_job")
+        ship.push(items=[], keys="k-4711", values="v-4711", get="")
+        text = self.client.get("/admin/callboard/job/").content.decode()
+        self.assertEqual([word in text for word in ("k-4711", "v-4711")], [False, True])
+
+    @override_settings(CALLBOARD={"WEB_MASKS": ["iban"]})
+    def test_a_worker_masks_the_names_of_the_settings(self):
+        worker = callboard.Worker(self.queue, callboard.WorkerConfig(app=[__name__]))
+        self.assertEqual(worker.node_settings().masks, ("iban",))
+
     def test_dashboard_command_works_behind_a_port(self):
         """The site's own settings say which hosts are its own."""
         self.sign_in("change_job")
