@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from callboard.config.environment_keys import text_of_environment
+from callboard.config.files import OWN_FILE, SHARED_FILE, read_settings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -24,16 +25,20 @@ def own_masks(more: Iterable[str] = ()) -> tuple[str, ...]:
     named = (
         text_of_environment("CALLBOARD_WEB_MASKS").split()
         or [name for read in _frameworks for name in read()]
-        or _of_folder(Path.cwd())
+        or _of_files()
     )
     return (*named, *([more] if isinstance(more, str) else more))
+
+
+def _of_files() -> tuple[str, ...]:
+    """Return the names in the working directory's settings. A program's may be deleted, or another user's."""
+    return _of_folder(Path.cwd()) if Path(OWN_FILE).exists() or Path(SHARED_FILE).exists() else ()
 
 
 @cache
 def _of_folder(folder: Path) -> tuple[str, ...]:
     """Return the names in a folder's settings. Cached, since each approval's summary asks."""
-    from callboard.config.files import read_settings  # noqa: PLC0415 - a program that only pushes needs neither
-    from callboard.config.sources import SETTINGS, parse_value  # noqa: PLC0415 - as above
+    from callboard.config.sources import SETTINGS, parse_value  # noqa: PLC0415 - keeps a producer's import fast
 
     file = read_settings(folder, SETTINGS)
     return tuple(parse_value(SETTINGS["web_masks"], file.values.get("web_masks", ()), file.source))

@@ -90,3 +90,11 @@ def test_a_worker_masks_its_log(arguments, tmp_path, capfd):
     with callboard.connect(f"sqlite:///{tmp_path}/jobs.db") as queue, callboard.Worker(queue, config):
         queue.results([queue.push(fails.bind())], 30, return_exceptions=True)
     assert is_masked(capfd.readouterr().err)
+
+
+def test_a_program_may_run_in_a_folder_that_is_gone(queue, tmp_path, monkeypatch):
+    ask(queue)
+    (folder := tmp_path / "release").mkdir()
+    monkeypatch.chdir(folder)
+    folder.rmdir()
+    assert SHOWN in queue.approvals()[0].summary
