@@ -53,7 +53,7 @@ def airflow(line: str) -> None:
 
 def tasks_at_end(run_id: str) -> list[tuple]:
     eventually(lambda: sql("SELECT 1 FROM dag_run WHERE run_id = %s AND end_date IS NOT NULL", run_id), "the run's end")
-    return sql("SELECT state, try_number FROM task_instance WHERE run_id = %s", run_id)
+    return sql("SELECT state, try_number FROM task_instance WHERE run_id = %s ORDER BY try_number", run_id)
 
 
 def ledger(prefix: str) -> list[str]:
@@ -83,5 +83,5 @@ def test_after_a_kill_airflow_retries_the_task(node):
         airflow("dags trigger write --run-id kill")
     # Airflow ignores the redelivery, and waits five minutes for the first try's heartbeat.
     sql("UPDATE task_instance SET last_heartbeat_at = now() - interval '6 minutes' WHERE try_number = 1")
-    assert tasks_at_end("kill") == [("success", 2)]
+    assert tasks_at_end("kill") == [("failed", 1), ("success", 2)]
     assert ledger("kill") == ["kill 2"]
