@@ -211,7 +211,7 @@ def unaliased(annotation: Any, *, literals: bool = False) -> Iterator[Any]:
         alias = typing.get_origin(member) or member
         if type(alias).__name__ == "TypeAliasType":  # typing_extensions has a class of its own
             given = dict(zip(alias.__type_params__, typing.get_args(member), strict=False))
-            with suppress(NameError):  # such as a name imported only for type checkers
+            with suppress(Exception):  # such as a name or a generic that only type checkers know
                 yield from unaliased(with_types(alias.__value__, given), literals=literals)
                 continue
         yield type(None) if member is None else member

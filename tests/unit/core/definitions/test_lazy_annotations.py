@@ -1,13 +1,16 @@
 """Annotations as Python evaluates them without `from __future__ import annotations`, and aliases made by `type`."""
 
+import multiprocessing
 from dataclasses import dataclass
 from decimal import Decimal
+from enum import StrEnum
 from typing import TYPE_CHECKING
 
 import pytest
 
 import callboard
 from callboard import testing
+from callboard.core.execution.result import encode_returned, packed_in
 
 if TYPE_CHECKING:
     from mailbox import Message
@@ -159,3 +162,26 @@ def ordered() -> Order:
 
 def test_a_batched_function_may_return_an_alias_of_a_list():
     assert result_of(ordered.bind()) == Order(Decimal(2))
+
+
+type Channel = multiprocessing.Queue[int] | None
+
+
+def test_an_alias_that_only_type_checkers_can_evaluate_spares_its_job():
+    @callboard.job(name="lazy.channel")
+    def listen(price: Price, channel: Channel = None) -> Price:
+        del channel
+        return price
+
+    assert result_of(listen.bind("2", None)) == Decimal(2)
+
+
+class Model(StrEnum):
+    SMALL = "small"
+
+
+type ModelName = Model | str
+
+
+def test_a_value_that_plain_data_can_hold_gets_no_label_from_behind_an_alias():
+    assert not packed_in(encode_returned(Model.SMALL, ModelName, "", "it")).label
