@@ -32,13 +32,16 @@ def own_masks(more: Iterable[str] = ()) -> tuple[str, ...]:
 
 def _of_files() -> tuple[str, ...]:
     """Return the names in the working directory's settings. A program's may be deleted, or another user's."""
-    return _of_folder(Path.cwd()) if Path(OWN_FILE).exists() or Path(SHARED_FILE).exists() else ()
+    paths = tuple(path.absolute() for path in map(Path, (OWN_FILE, SHARED_FILE)) if path.is_file())
+    return _named_in(paths)
 
 
-@cache
-def _of_folder(folder: Path) -> tuple[str, ...]:
-    """Return the names in a folder's settings. Cached, since each approval's summary asks."""
+@cache  # each approval's summary asks
+def _named_in(paths: tuple[Path, ...]) -> tuple[str, ...]:
+    """Return the names in the files of one folder. Their faults concern a program only if they speak of masks."""
+    if not any(b"web_mask" in path.read_bytes() for path in paths):
+        return ()
     from callboard.config.sources import SETTINGS, parse_value  # noqa: PLC0415 - keeps a producer's import fast
 
-    file = read_settings(folder, SETTINGS)
+    file = read_settings(paths[0].parent, SETTINGS)
     return tuple(parse_value(SETTINGS["web_masks"], file.values.get("web_masks", ()), file.source))

@@ -98,3 +98,17 @@ def test_a_program_may_run_in_a_folder_that_is_gone(queue, tmp_path, monkeypatch
     monkeypatch.chdir(folder)
     folder.rmdir()
     assert SHOWN in queue.approvals()[0].summary
+
+
+@pytest.mark.parametrize("text", ["[tool.callboard]\nconcurrency = 4", "name = {{ project }}"])
+def test_a_faulty_file_stops_a_program_only_if_it_names_masks(text, queue, tmp_path, monkeypatch):
+    ask(queue)
+    for name, more in (("without", ""), ("with", '\nweb_masks = ["iban"]')):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "pyproject.toml").write_text(text + more)
+    (approval,) = queue.approvals()
+    monkeypatch.chdir(tmp_path / "without")
+    assert SHOWN in approval.summary
+    monkeypatch.chdir(tmp_path / "with")
+    with pytest.raises(callboard.UsageError, match=r"pyproject\.toml"):
+        _ = approval.summary
