@@ -51,16 +51,17 @@ _URL_PASSWORD: Final = re.compile(
 )
 """A port that a query follows is no password."""
 _OPTION_NAME: Final = re.compile(rf"(?<![\w-])([\w-]{{1,{_NAME_MAX}}})=(?!=)")
-_LITERAL: Final = r"""[bfr]{0,2}(?:'[^']{0,4000}'|"[^"]{0,4000}")"""
-_CALL: Final = rf"[\w.]{{1,{_NAME_MAX}}}\("
+_QUOTED: Final = r"""'[^']{0,4000}'|"[^"]{0,4000}\""""
+_CALLED: Final = rf"[\w.\[\]]{{1,{_NAME_MAX}}}+\("
+_CALL: Final = rf"""{_CALLED}(?:{_QUOTED}|[^()'"]|\([^()]{{0,500}}\)){{0,500}}+\)(?:\.\w+\(\))?(?![^\s,)])"""
 _OPTION_VALUE: Final = re.compile(
-    rf"{_LITERAL}|{_CALL}{_LITERAL}(?:, {_LITERAL})?\)|\{{[^}}]{{0,4000}}\}}|"
+    rf"[bfru]{{0,2}}(?:{_QUOTED})|{_CALL}|\{{[^}}]{{0,4000}}\}}|"
     rf"""(?:(?!{_TEXT_END}|,[\w-]{{1,{_NAME_MAX}}}=)[^\s&;])+(?<![,)'"])"""
 )
 """A value in quotes, in a call such as `SecretStr("...")` or in ODBC's braces. Or else a word, without punctuation."""
 _FRAME: Final = re.compile(r'^([ |]{0,200})File "[^\n]*", line \d+[^\n]*(?:\n\1  [^\n]*)+', re.MULTILINE)
 """A frame of a traceback, with its lines of code."""
-_KEYWORD: Final = re.compile(rf"""[(,\n][ |]*\w+=(?!(?:{_CALL})?[a-z]{{0,2}}['"])""")
+_KEYWORD: Final = re.compile(rf"""[(,\n][ |]*\w+=(?!(?:{_CALLED}[^)'"]{{0,500}}+|[a-z]{{0,2}})['"])""")
 _QUOTED_FIELD: Final = re.compile(
     rf"""(?P<start>['"](?P<name>[\w-]{{1,{_NAME_MAX}}})['"]: ?b?(?P<quote>['"]))(?:\\.|[^\\\n]){{0,4000}}?(?P=quote)"""
 )

@@ -53,7 +53,19 @@ def test_a_traceback_keeps_its_code_but_for_literal_secrets(margin):
     assert without_passwords(text) == text.replace('"hunter2"', "***").replace("hunter2", "***")
 
 
-@pytest.mark.parametrize("value", ['SecretStr("two words")', "os.getenv('PW', 'two words')", 'b"two words"'])
+@pytest.mark.parametrize(
+    "value",
+    [
+        'b"two words"',
+        'SecretStr("two (words")',
+        'SecretStr("""two words""")',
+        'Secret[str](\n        "two words"\n    )',
+        'SecretStr(decode("two words"))',
+        'SecretStr("two words").get_secret_value()',
+        "os.getenv('PW', default='two words')",
+        'config("PW", cast=str)',
+    ],
+)
 def test_a_traceback_hides_a_literal_secret_within_a_call(value):
     text = '  File "shop.py", line 3, in pay\n    charge(password={}, amount=total(cart))\n'
     assert without_passwords(text.format(value)) == text.format("***")
