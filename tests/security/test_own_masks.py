@@ -16,7 +16,7 @@ __all__ = ["api_key", "make_api", "queue"]
 IBAN, SHOWN = "NO9386011117947", "Northbank"
 
 
-@callboard.job(name="http.pays")
+@callboard.job(name="own_masks.pays")
 def pays():
     callboard.current_job().receive("pay", question="Pay?", details={"bank": SHOWN, "iban": IBAN})
 
@@ -50,7 +50,7 @@ def ask(queue):
 def test_the_api_masks_lists_and_pages_of_approvals(arguments, queue, make_api):
     http, job_id = Http(make_api(**arguments)), ask(queue)
     for path in ("/v1/approvals", f"/v1/jobs/{job_id}/approvals"):
-        assert is_masked(http.get(path, headers=bearer()).text)
+        assert is_masked(http.get(path, headers=bearer(push=["own_masks.*"])).text)
     link = queue.approvals()[0].link()
     assert is_masked(http.get(link, headers={"accept": "text/html"}).text)
     assert is_masked(http.post(link, data={"approval": "an earlier one", "answer": "yes"}).text)
@@ -69,7 +69,7 @@ def store(tmp_path_factory):
 @pytest.mark.slow
 def test_the_apis_command_masks_approvals(store, tmp_path):
     with served(Place(tmp_path), "--store", store, "--mask", "iban") as server:
-        assert is_masked(httpx.get(f"{server.url}/v1/approvals", headers=bearer()).text)
+        assert is_masked(httpx.get(f"{server.url}/v1/approvals", headers=bearer(push=["own_masks.*"])).text)
 
 
 def test_a_mounted_dashboard_masks_approvals(arguments, store):
