@@ -32,8 +32,10 @@ def plant():
     """Let addresses and keys be shown as they are."""
     from callboard.config import addresses  # noqa: PLC0415 - before anybody else imports it
     from callboard.core.cluster.envelope import ClusterKeys  # noqa: PLC0415 - as above
+    from callboard.core.monitoring import previews  # noqa: PLC0415 - as above
 
     addresses.mask_url = str
+    previews.without_passwords = lambda text, _patterns=(): text  # the log's own mask would hide them again
     ClusterKeys.__repr__ = lambda self: repr(self._keys)
 
 

@@ -143,7 +143,7 @@ def locked_file_while_all_slots_were_busy(scene):
     scene.start()
     scene.fill_slots(2)
     job_id = scene.push("--in", "4")
-    writer = scene.stack.enter_context(closing(sqlite3.connect(scene.place.folder / "callboard.db", WAIT_S)))
+    writer = scene.stack.enter_context(closing(sqlite3.connect(scene.place.folder / "callboard.db", timeout=WAIT_S)))
     writer.execute("BEGIN IMMEDIATE")
     scene.gate.touch()
     return job_id, writer.rollback
