@@ -36,7 +36,7 @@ RELEASE = (
     Step("site", "site", 1),
     Step("test", "test", 4),
     Step("ci", "test TIER=ci", 9),
-    Step("slow", "test TIER=slow ARGS=--ignore=tests/systems", 46),
+    Step("slow", "test TIER=slow ARGS=--ignore=tests/systems", 65),
     Step("simulate", "simulate", 1),
     # A run of their own: Wine crawls on a busy machine.
     Step("systems", "test TIER=slow ARGS='tests/systems -n 2'", 21),

@@ -269,9 +269,10 @@ class Site:
         typed = frozenset(host_typed(host) for host in hosts)
         names = frozenset(host_of(host) for host in typed)
         self._hosts = typed - names  # those with a port
-        routes = [Route(f"/{path}", partial(self._page, path, self._answer)) for path in PAGES]
-        routes += [Route(f"/jobs.{kind}", partial(self._page, kind, self._export)) for kind in KINDS]
-        routes.append(Route(f"/{restarts.PAGE}", partial(self._page, restarts.PAGE, self._confirm)))
+        page = partial(Route, name="page")  # an older Starlette fails to name a partial on Python 3.14
+        routes = [page(f"/{path}", partial(self._page, path, self._answer)) for path in PAGES]
+        routes += [page(f"/jobs.{kind}", partial(self._page, kind, self._export)) for kind in KINDS]
+        routes.append(page(f"/{restarts.PAGE}", partial(self._page, restarts.PAGE, self._confirm)))
         return Starlette(
             routes=[
                 *routes,
