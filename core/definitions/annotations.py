@@ -208,8 +208,8 @@ def members(annotation: Any, *, literals: bool = False) -> Iterator[Any]:
 def unaliased(annotation: Any, *, literals: bool = False) -> Iterator[Any]:
     """Like `members`, with the types behind each alias of a `type` statement in its place."""
     for member in members(annotation, literals=literals):
-        alias = typing.get_origin(member) or member
-        if type(alias).__name__ == "TypeAliasType":  # typing_extensions has a class of its own
+        if _is_alias(member):
+            alias = typing.get_origin(member) or member
             given = dict(zip(alias.__type_params__, typing.get_args(member), strict=False))
             with suppress(Exception):  # such as a name or a generic that only type checkers know
                 yield from unaliased(with_types(alias.__value__, given), literals=literals)
@@ -223,7 +223,12 @@ def stored_types(annotation: Any) -> list[Any]:
     The latter serve where msgspec can't read an alias as a whole, as with a union of two dataclasses.
     """
     written = list(members(annotation))
-    return [*written, *(one for one in unaliased(annotation) if one not in written and one is not type(None))]
+    behind = [one for member in written if _is_alias(member) for one in unaliased(member)]
+    return written + [one for one in behind if one not in written and one is not type(None)]
+
+
+def _is_alias(member: Any) -> bool:
+    return type(typing.get_origin(member) or member).__name__ == "TypeAliasType"  # also that of typing_extensions
 
 
 def is_non_plain(annotation: Any) -> bool:
