@@ -35,6 +35,7 @@ def main():
                 notified.clear()
                 continue
             file.writelines(f"{job.id} {job.token.epoch} {job.token.seq}\n" for job in jobs)
+            file.flush()  # the test counts the lines while this runs
             receipt = store.finish(
                 session, [Completed(assignment.held(0), len(assignment.bodies)) for assignment in jobs.ranges]
             )
