@@ -76,6 +76,7 @@ class Rounds(Component):
     Attributes:
         state: Whether the leader waits, and for what.
         due_at_s: The time at which the next delayed job is due.
+        tried_until_s: The time up to which a round has tried to make due jobs ready, in vain or not.
     """
 
     def __init__(
@@ -111,6 +112,7 @@ class Rounds(Component):
         self._credits = assignment.Credits()
         self._sessions: tuple[SessionView, ...] = ()  # all live ones, even those that get no jobs
         self.due_at_s = 0.0
+        self.tried_until_s = 0.0
         self._polled_s = 0.0
         self._assigned_s = -math.inf
         self._put_off_rounds = 0
@@ -229,6 +231,8 @@ class Rounds(Component):
             self.state = self.state.woken()
         next_s = math.inf if promoted.next_due_s is None else promoted.next_due_s
         self.due_at_s = max(now_s + next_s, self.now() + 0.001)  # the store's answer may have taken longer than that
+        if not next_s and not promoted.moved:  # a transaction has locked them, perhaps for long
+            self.tried_until_s = self.due_at_s
         self._poll_again()
 
     # Admit
@@ -378,6 +382,12 @@ class Rounds(Component):
     def rests(self) -> bool:
         """Return whether the leader waits for a notification, with no job ready or due."""
         return self.state.rests and self.now() < self.due_at_s
+
+    def next_check_s(self) -> float:
+        """Return the seconds until the next check for due jobs, or infinity if that is left to the poll."""
+        if (due_s := self.due_at_s - self.now()) > 0:
+            return due_s
+        return POLL_GAP_S if self.due_at_s > self.tried_until_s else math.inf  # it may have come due during a round
 
     def due_soon(self) -> None:
         """Bring the next check for due jobs forward, as far as its rate allows."""

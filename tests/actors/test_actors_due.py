@@ -13,7 +13,7 @@ import pytest
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.messages import PushJobs
-from callboard.core.records import NewJob
+from callboard.core.records import NewJob, Promoted
 
 DELAY_S = 0.3
 TIMES = 3
@@ -76,6 +76,32 @@ def test_one_notification_is_enough_for_several_delayed_jobs(bench):
     bench.store.push([NewJob(f"d{delay}", "work", "default", b"", delay_s=delay) for delay in delays])
     bench.store.notify(DUE_TOPIC)
     assert min(starts.of(f"d{delay}") - pushed_s - delay for delay in delays) > -ROUNDING_S
+
+
+def prolong_rounds(bench, monkeypatch, seconds):
+    survey = bench.store.survey
+    monkeypatch.setattr(bench.store, "survey", lambda *args, **more: time.sleep(seconds) or survey(*args, **more))
+
+
+@pytest.mark.usefixtures("idle")
+def test_a_job_that_becomes_due_during_a_round_needs_no_poll(bench, monkeypatch):
+    starts = Starts(bench)
+    prolong_rounds(bench, monkeypatch, DELAY_S)
+    for number in range(TIMES):
+        pushed_s = bench.clock.boot_s()
+        bench.push(1, prefix=f"during{number}-", delay_s=DELAY_S)
+        bench.store.notify(DUE_TOPIC)
+        assert starts.of(f"during{number}-0") > pushed_s + DELAY_S - ROUNDING_S
+
+
+@pytest.mark.usefixtures("idle")
+def test_a_due_job_that_stays_locked_is_left_to_the_poll(bench, monkeypatch):
+    checks = threading.Semaphore(0)
+    prolong_rounds(bench, monkeypatch, ROUNDING_S)
+    monkeypatch.setattr(bench.store, "promote_due", lambda *_: checks.release() or Promoted(0, 0.0, 0))
+    bench.store.notify(DUE_TOPIC)
+    assert checks.acquire(timeout=10.0)
+    assert not all(checks.acquire(timeout=DELAY_S) for _ in range(10))
 
 
 def test_poll_finds_a_due_job_without_a_notification(bench):
