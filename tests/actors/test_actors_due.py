@@ -79,6 +79,7 @@ def test_one_notification_is_enough_for_several_delayed_jobs(bench):
 
 
 def prolong_rounds(bench, monkeypatch, seconds):
+    """Imitate a slow store. The sleep is the fault itself: a due time must pass within the round."""
     survey = bench.store.survey
     monkeypatch.setattr(bench.store, "survey", lambda *args, **more: time.sleep(seconds) or survey(*args, **more))
 
