@@ -267,7 +267,7 @@ def etcd_place(_folder: Path) -> Place:
             found = client._client.txn([], [ask.scan(f"/callboard/{name}/".encode(), 1_000)], [])
             return len([kv for kv in found.responses[0].response_range.kvs if b"/message/" not in kv.key])
 
-    return Place("etcd", lambda: open_etcd_cluster(url), 1.0, wipe, kept=kept, forks=False)
+    return Place("etcd", lambda: open_etcd_cluster(url), 1.0, wipe, kept=kept)
 
 
 def zookeeper_place(_folder: Path) -> Place:

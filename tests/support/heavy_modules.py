@@ -8,6 +8,7 @@ HEAVY = {
     "consul",
     "etcd3",
     "grpc",
+    "h2",
     "jinja2",
     "kazoo",
     "psycopg",

@@ -37,18 +37,21 @@ class EtcdAddress:
     user: str = ""
     password: str = field(default="", repr=False)
 
-    def pems(self) -> tuple[bytes | None, bytes | None, bytes | None]:
-        """Read and validate the CA, key and certificate files.
+    def tls_context(self) -> ssl.SSLContext:
+        """Read the certificates. Without `ca`, the system's authorities are trusted.
 
         Raises:
-            InvalidArgument: They can't be read, or don't go together, as while they are written: gRPC would
-                end the whole process.
+            InvalidArgument: A file can't be read, or they don't go together, as while they are written.
         """
-        found = self.pem("ca"), self.pem("key"), self.pem("cert")
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        for option, path in self.files.items():
+            try:
+                Path(path).open("rb").close()  # ssl's error would not say which file
+            except OSError as error:
+                raise InvalidArgument(
+                    f"{option}={path} in an etcd address can't be read: {error.strerror}", cause=error
+                ) from error
         try:
-            if "ca" in self.files:
-                context.load_verify_locations(self.files["ca"])
+            context = ssl.create_default_context(cafile=self.files.get("ca"))
             if "cert" in self.files:
                 context.load_cert_chain(self.files["cert"], self.files["key"], password="")
         except (OSError, ValueError) as error:  # ssl's errors are OSErrors
@@ -56,23 +59,9 @@ class EtcdAddress:
                 f"the certificates {', '.join(self.files.values())} of an etcd address can't be used: {error}",
                 cause=error,
             ) from error
-        if found != (self.pem("ca"), self.pem("key"), self.pem("cert")):
-            raise InvalidArgument("the certificates of an etcd address are being written")
-        return found
-
-    def pem(self, option: str) -> bytes | None:
-        """Read one PEM file, or return None if its option is not set.
-
-        Raises:
-            InvalidArgument: It can't be read; says which.
-        """
-        path = self.files.get(option)
-        try:
-            return None if path is None else Path(path).read_bytes()
-        except OSError as error:
-            raise InvalidArgument(
-                f"{option}={path} in an etcd address can't be read: {error.strerror}", cause=error
-            ) from error
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # it refuses certificates that etcd's own clients accept
+        context.set_alpn_protocols(["h2"])
+        return context
 
 
 def parse_address(url: str) -> EtcdAddress:

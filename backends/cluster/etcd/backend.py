@@ -48,7 +48,6 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         """Use these clients. Renewals and notifications each have their own connection."""
         super().__init__(client, renewals)
         self._cluster_id = self._id.decode()
-        self._watch_client = watch_client
         self._nodes, self._locks = self._at + b"node/", self._at + b"lock/"
         self._messages, self._sent = self._at + b"message/", self._at + b"sent"
         self._lock = threading.Lock()
@@ -240,7 +239,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         """Close connections and end the threads. Idempotent."""
         self._notifier.close()
         self._follower.close()
-        for client in (self._watch_client, self._renewals, self._client):
+        for client in (self._renewals, self._client):
             client.close()
 
 
@@ -256,9 +255,8 @@ def open_etcd_cluster(url: str, timeout_s: float = TIMEOUT_S) -> EtcdCluster:
         ClusterUnavailable: No server is reachable, or access is refused. The message says why.
     """
     login = Login(url)
-    clients: list[EtcdClient] = []
+    clients = [EtcdClient(login, timeout_s) for _ in range(3)]
     try:
-        clients += [EtcdClient(login, timeout_s) for _ in range(3)]
         return EtcdCluster(*clients)
     except BaseException:
         for client in clients:

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import logging
-import queue
 import random
 import threading
 from typing import TYPE_CHECKING, Any, Final
 
-import grpc  # type: ignore[import-untyped]  # the package has no types
-
+from callboard.backends.forks import notice_fork, renew_in_children
 from callboard.backends.threads import join_thread, started
 from callboard.core.errors import ClusterUnavailable
+
+from .connection import CallFailed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -42,56 +42,47 @@ class EtcdNotifier:
         self._requests = requests
         self._notify = notify
         self._closing = threading.Event()
+        self.after_fork()
+        renew_in_children(self)
+
+    def after_fork(self) -> None:
+        """Forget the parent's thread in a forked child."""
         self._lock = threading.Lock()
-        self._stream: Any = None
         self._thread: threading.Thread | None = None
 
     def listen(self) -> None:
         """Start watching. Idempotent."""
+        notice_fork()
         with self._lock:
             if self._thread is None and not self._closing.is_set():
                 self._thread = started(self._run, "callboard-etcd-bells")
 
     def close(self) -> None:
-        """End the thread, and wait for it up to 5 s, unless it is this one. Idempotent."""
+        """Close the client, end the thread, and wait for it up to 5 s, unless it is this one. Idempotent."""
+        notice_fork()
         with self._lock:
             self._closing.set()
-            if self._stream is not None:
-                self._stream.cancel()
             thread = self._thread
+        self._client.close()
         join_thread(thread)
 
     def _run(self) -> None:
         while not self._closing.is_set():
             try:
                 self._read_stream()
-            except grpc.RpcError as error:
-                if not self._closing.is_set() and getattr(error, "code", None):
-                    self._on_stream_error(error)
-            except (ClusterUnavailable, ValueError) as error:  # ValueError: the channel was closed
+            except CallFailed as error:
+                if error.status != "DEADLINE_EXCEEDED" and not self._closing.is_set():
+                    self._client.failed()
+                    _LOG.debug("no notifications from etcd, trying again: %s", error)
+            except ClusterUnavailable as error:
                 _LOG.debug("no notifications from etcd, trying again: %s", error)
             self._closing.wait(_PAUSE_S * (0.5 + random.random()))  # noqa: S311 - spreads reconnects, no secret
 
-    def _on_stream_error(self, error: Any) -> None:
-        if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-            return  # the call reached its deadline
-        _LOG.debug("no notifications from etcd, trying again: %s", self._client.failed(error))
-
     def _read_stream(self) -> None:
         """Notify for each event of one stream, until it ends."""
-        asked: queue.SimpleQueue[Any] = queue.SimpleQueue()
-        for request in self._requests:
-            asked.put(request)
-        stream = self._client.watch(iter(asked.get, None), STREAM_S * (0.5 + random.random() / 2))  # noqa: S311 - as above
-        with self._lock:
-            self._stream = stream
-            if self._closing.is_set():
-                stream.cancel()
-        try:
-            for answer in stream:
+        timeout_s = STREAM_S * (0.5 + random.random() / 2)  # noqa: S311 - as above
+        with self._client.watch(self._requests, timeout_s) as answers:
+            for answer in answers:
                 if answer.canceled:
                     return
                 self._notify()
-        finally:
-            asked.put(None)  # ends the requests, which half-closes the stream
-            stream.cancel()

@@ -258,3 +258,31 @@ cluster.close()
 @pytest.mark.parametrize("hooks", [False, True], ids=["unreported", "reported"])
 def test_a_forked_child_connects_anew_and_leaves_its_parents_roles_alone(url, hooks):
     run_forking(FORKING, url, hooks=hooks)
+
+
+LISTENING = """
+import callboard
+
+cluster, leads = callboard.cluster_from_url(url, "parent"), threading.Event()
+cluster.register("parent")
+cluster.subscribe(lambda _: None)
+cluster.start_election(lambda term: leads.set(), ttl=30)
+assert leads.wait(20)
+for number in range(12):  # a native library's crash depends on where the parent's threads were at the fork
+    if (pid := os.fork()) == 0:
+        signal.alarm(20)
+        received = threading.Event()
+        cluster.subscribe(lambda _: received.set())
+        cluster.broadcast(b"child")
+        received.wait()
+        assert cluster.release_lock(cluster.acquire_lock("key", 30))
+        os._exit(0)
+    assert os.waitpid(pid, 0)[1] == 0, f"child {number}"
+cluster.close()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_every_child_of_a_listening_parent_can_use_the_cluster(url):
+    run_forking(LISTENING, url, hooks=True)

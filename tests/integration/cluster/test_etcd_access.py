@@ -5,7 +5,6 @@ from contextlib import closing
 from uuid import uuid4
 
 import etcdkit
-import grpc
 import pytest
 import servers
 from etcdkit import WAIT_S, node, works
@@ -13,6 +12,7 @@ from kit import eventually
 
 from callboard.backends.cluster.etcd import open_etcd_cluster
 from callboard.backends.cluster.etcd import requests as ask
+from callboard.backends.cluster.etcd.connection import CallFailed
 from callboard.core.errors import ClusterUnavailable, QueueError
 
 server = etcdkit.server
@@ -36,6 +36,24 @@ def test_tls_with_a_client_certificate_user_and_password(tls):
         assert cluster.renew(term, 9.0)
         cluster.broadcast(b"x")
         eventually(lambda: got == [b"x"], WAIT_S, "the broadcast arrives")
+
+
+@pytest.mark.ci
+def test_without_a_ca_the_system_s_authorities_apply(tls, monkeypatch):
+    monkeypatch.setenv("SSL_CERT_FILE", str(tls.ca))
+    with closing(open_etcd_cluster(f"{tls.url}?cert={tls.folder}/client.pem&key={tls.folder}/client.key")) as cluster:
+        assert cluster.nodes() == ()
+
+
+@pytest.mark.ci
+def test_certificates_that_are_gone_still_serve_new_connections(tls, tmp_path, caplog):
+    files = {"ca": "ca.pem", "cert": "client.pem", "key": "client.key"}
+    copies = {option: (tls.folder / name).copy_into(tmp_path) for option, name in files.items()}
+    options = "&".join(f"{option}={path}" for option, path in copies.items())
+    with closing(open_etcd_cluster(f"{tls.url}?name=gone&{options}")) as cluster:
+        copies["key"].unlink()
+        assert cluster.renew(cluster.campaign("A", 9.0), 9.0)  # renewals have a connection of their own
+    assert "certificates can't be read again" in caplog.text
 
 
 @pytest.mark.ci
@@ -78,6 +96,7 @@ def test_no_secret_is_in_what_a_cluster_says_of_itself(server, opened, caplog, c
     for secret in (server.password, cluster._client.login.token):
         assert secret
         assert secret not in f"{shown} {caplog.text} {output.out} {output.err}"
+    assert not [record for record in caplog.records if record.name.startswith("hpack")], "they have it, compressed"
 
 
 def test_rights_to_its_own_keys_are_enough_and_without_them_it_says_so(server):
@@ -146,13 +165,7 @@ def test_a_learner_is_passed_over():
 
 @pytest.mark.slow
 def test_error_code_of_newer_learners_is_recognised(opened):
-    class Newer(grpc.RpcError):
-        def code(self):
-            return grpc.StatusCode.FAILED_PRECONDITION
-
-        def details(self):
-            return "etcdserver: rpc not supported for learner"
-
     client = opened()._client
-    assert "learner" in client._retryable_error(client._servers[0], Newer())
-    assert client._servers[0].endpoint.is_failed()
+    newer = CallFailed("FAILED_PRECONDITION", "etcdserver: rpc not supported for learner")
+    assert "learner" in client._retryable_error(client._servers[0], newer)
+    assert client._skipped_until_s[client._servers[0]] > 0

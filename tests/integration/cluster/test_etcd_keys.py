@@ -73,7 +73,7 @@ def test_registering_again_renews_the_whole_ttl(opened):
     request = etcdrpc.LeaseTimeToLiveRequest(ID=lease)
 
     def left_s():
-        return cluster._client._call(lambda server, **how: server.lease.LeaseTimeToLive(request, **how)).TTL
+        return cluster._client._call("Lease/LeaseTimeToLive", request, etcdrpc.LeaseTimeToLiveResponse).TTL
 
     eventually(lambda: left_s() <= 57, WAIT_S, "some of it has passed")
     began_s = time.monotonic()
@@ -110,9 +110,8 @@ def test_a_compaction_takes_nothing_from_subscribers(opened):
     for n in range(5):
         cluster.broadcast(b"%d" % n)
         revision = raw(cluster, ask.get(cluster._id_key)).header.revision
-        cluster._client._call(
-            lambda server, **how: server.kv.Compact(etcdrpc.CompactionRequest(revision=revision, physical=True), **how)  # noqa: B023 - used at once
-        )
+        request = etcdrpc.CompactionRequest(revision=revision, physical=True)
+        cluster._client._call("KV/Compact", request, etcdrpc.CompactionResponse)
     eventually(lambda: len(got) == 5, WAIT_S, "all arrive")
     assert got == [b"0", b"1", b"2", b"3", b"4"]
 
@@ -148,7 +147,7 @@ def test_every_key_has_an_end_but_two_and_what_is_over_leaves_no_lease(opened, m
 
     def lives(lease):
         ask_for = etcdrpc.LeaseTimeToLiveRequest(ID=lease)
-        return cluster._client._call(lambda server, **how: server.lease.LeaseTimeToLive(ask_for, **how)).TTL > 0
+        return cluster._client._call("Lease/LeaseTimeToLive", ask_for, etcdrpc.LeaseTimeToLiveResponse).TTL > 0
 
     cluster, granted = opened(), []
     for client in (cluster._client, cluster._renewals):

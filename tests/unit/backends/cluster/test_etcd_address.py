@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 
@@ -89,25 +90,25 @@ def test_no_password_is_shown():
 
 def test_a_certificate_that_cannot_be_read_is_named(tmp_path):
     with pytest.raises(InvalidArgument, match=r"ca=.*/none.pem in an etcd address can't be read: No such file"):
-        parse_address(f"etcds://h?ca={tmp_path}/none.pem").pem("ca")
+        parse_address(f"etcds://h?ca={tmp_path}/none.pem").tls_context()
 
 
-def test_missing_package_names_the_remedy():
+@pytest.mark.parametrize("module", ["etcd3", "h2"])
+def test_missing_package_names_the_remedy(module):
     code = (
         "import sys, importlib.util as u; real = u.find_spec; "
-        "u.find_spec = lambda name, *more: None if name == 'etcd3' else real(name, *more); "
+        f"u.find_spec = lambda name, *more: None if name == {module!r} else real(name, *more); "
         "from callboard.core.errors import UsageError\n"
         "try:\n    import callboard.backends.cluster.etcd\n"
         "except UsageError as error:\n    print(error)\n"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=True)
-    assert "which is not installed: pip install 'python3-etcd3>=" in done.stdout
+    assert re.search(r"which is not installed: pip install 'h2>=.*' 'python3-etcd3>=", done.stdout)
 
 
 @pytest.mark.parametrize("spoilt", ["ca", "cert", "key"])
 @pytest.mark.parametrize("content", [b"", b"-----BEGIN CERTIFICATE-----\nMII", None])
-def test_certificates_that_are_half_written_never_reach_grpc(tmp_path, spoilt, content):
-    """It would abort the process."""
+def test_certificates_that_are_half_written_are_refused(tmp_path, spoilt, content):
     authority = trustme.CA()
     one, other = (authority.issue_cert("localhost") for _ in range(2))
     files = {
@@ -118,10 +119,10 @@ def test_certificates_that_are_half_written_never_reach_grpc(tmp_path, spoilt, c
     for name, pem in files.items():
         (tmp_path / name).write_bytes(pem)
     address = parse_address("etcds://h/?" + "&".join(f"{name}={tmp_path}/{name}" for name in files))
-    assert address.pems() == (files["ca"], files["key"], files["cert"])
+    assert len(address.tls_context().get_ca_certs()) == 1
     if content is None and spoilt == "ca":
         return  # any authority goes with any certificate
     of_another = {"cert": other.cert_chain_pems[0].bytes(), "key": other.private_key_pem.bytes()}
     (tmp_path / spoilt).write_bytes(of_another[spoilt] if content is None else content)
     with pytest.raises(InvalidArgument, match="can't be used"):
-        address.pems()
+        address.tls_context()

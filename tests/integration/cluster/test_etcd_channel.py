@@ -1,0 +1,179 @@
+"""gRPC over HTTP/2 to etcd: kept connections, large messages, and servers that are silent or no etcd."""
+
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from uuid import uuid4
+
+import etcdkit
+import pytest
+import servers
+from etcd3 import etcdrpc
+from etcdkit import WAIT_S
+from h2.config import H2Configuration
+from h2.connection import H2Connection
+from h2.events import StreamEnded
+from kit import eventually
+from servers.process import HOST
+
+from callboard.backends.cluster.etcd import connection
+from callboard.backends.cluster.etcd import requests as ask
+from callboard.backends.cluster.etcd.channel import Channel
+from callboard.backends.cluster.etcd.connection import CallFailed
+
+pytestmark = pytest.mark.ci
+
+
+@pytest.fixture(scope="module")
+def server():
+    with servers.etcd(users=False) as started:
+        yield started
+
+
+@pytest.fixture
+def channel(server):
+    with closing(Channel(HOST, server.port, None, etcdkit.TIMEOUT_S)) as made:
+        yield made
+
+
+def put_and_get(channel, value, timeout_s=WAIT_S):
+    key = uuid4().hex.encode()
+    request = etcdrpc.TxnRequest(success=[ask.put(key, value), ask.get(key)])
+    return channel.call("KV/Txn", request, etcdrpc.TxnResponse, timeout_s).responses[1].response_range.kvs[0].value
+
+
+def watch(channel, timeout_s=600.0):
+    return channel.stream("Watch/Watch", [ask.watch(b"nothing", prefix=False)], etcdrpc.WatchResponse, timeout_s, "")
+
+
+def test_one_connection_carries_calls_of_any_size_and_cancelled_streams(channel):
+    put_and_get(channel, b"")
+    [first] = channel._idle
+    for size in (1, 16_384, 65_535, *[1_000_000] * 10):  # past a frame, and each window of both directions
+        assert put_and_get(channel, b"x" * size) == b"x" * size
+        with watch(channel) as answers:
+            assert next(answers).created
+    assert channel._idle == [first]
+
+
+def test_each_thread_gets_its_own_answer(channel):
+    values = [b"%d" % number for number in range(200)]
+    with ThreadPoolExecutor(8) as threads:
+        assert list(threads.map(lambda value: put_and_get(channel, value), values)) == values
+
+
+def test_a_request_that_is_refused_before_it_is_sent_whole_says_why(channel):
+    with pytest.raises(CallFailed, match=r"RESOURCE_EXHAUSTED .*larger than max"):
+        put_and_get(channel, b"x" * 8_000_000)
+    assert put_and_get(channel, b"next") == b"next"
+
+
+def test_an_answer_over_the_limit_is_refused(channel, monkeypatch):
+    monkeypatch.setattr(connection, "ANSWER_MAX_BYTES", 1_000)
+    with pytest.raises(CallFailed, match=r"RESOURCE_EXHAUSTED .*larger than max"):
+        put_and_get(channel, b"x" * 1_000)
+
+
+@pytest.mark.parametrize("late_s", [0.0, WAIT_S])
+def test_a_stream_ends_at_its_deadline(channel, monkeypatch, late_s):
+    """If this process wakes late, the server's own error comes first, with another status."""
+    read = connection.Connection._read
+    monkeypatch.setattr(connection.Connection, "_read", lambda self, wait_s: read(self, wait_s + late_s))
+    with pytest.raises(CallFailed, match="DEADLINE_EXCEEDED"), watch(channel, 0.2) as answers:
+        list(answers)
+
+
+def test_closing_ends_a_stream_that_waits(channel):
+    def read():
+        with watch(channel) as answers:
+            list(answers)
+
+    with ThreadPoolExecutor(1) as threads:
+        reading = threads.submit(read)
+        eventually(lambda: channel._busy, WAIT_S, "the stream has begun")
+        channel.close()
+        assert isinstance(reading.exception(WAIT_S), CallFailed)
+
+
+def test_a_stream_notices_a_server_that_hangs(server, channel, monkeypatch):
+    monkeypatch.setattr(connection, "PING_S", 0.1)
+
+    def read():
+        with watch(channel) as answers:
+            for _ in answers:
+                server.pause()
+
+    try:
+        with pytest.raises(CallFailed, match="UNAVAILABLE no answer to a ping"):
+            read()
+    finally:
+        server.resume()
+
+
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_a_restart_of_the_server_fails_no_later_call(server, channel, end):
+    put_and_get(channel, b"before")
+    getattr(server, end)()
+    server.start()
+    assert put_and_get(channel, b"after") == b"after"
+
+
+def test_a_silent_ip_address_of_a_name_is_passed_over(server, monkeypatch):
+    with socket.create_server((HOST, 0)) as silent, closing(Channel("etcd.test", 1, None, 2.0)) as channel:
+        ports = (silent.getsockname()[1], server.port)
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (HOST, port)) for port in ports]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
+        assert put_and_get(channel, b"x") == b"x"
+
+
+@contextmanager
+def other_server(serve):
+    """Yield a channel to a server that has `serve` answer its one connection."""
+    with socket.create_server((HOST, 0)) as listener:
+
+        def accept():
+            with listener.accept()[0] as sock:
+                serve(sock)
+
+        thread = threading.Thread(target=accept, daemon=True)
+        thread.start()
+        with closing(Channel(HOST, listener.getsockname()[1], None, WAIT_S)) as channel:
+            yield channel
+        thread.join(WAIT_S)
+
+
+def test_a_server_of_another_protocol_is_unavailable():
+    def serve(sock):
+        sock.recv(65_536)
+        sock.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+
+    with other_server(serve) as channel, pytest.raises(CallFailed, match=f"UNAVAILABLE can't connect to {HOST}"):
+        put_and_get(channel, b"x")
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "trailers", "expected"),
+    [
+        ("503", b"<html>", [], "UNAVAILABLE the HTTP status is 503"),
+        ("200", bytes(5), [], "INTERNAL the answer has no gRPC status"),
+        ("200", b"", [("grpc-status", "0")], "INTERNAL .* exactly one answer"),
+        ("200", bytes(10), [("grpc-status", "0")], "INTERNAL .* exactly one answer"),
+        ("200", b"\0\0\0\0\1\xff", [("grpc-status", "0")], "UNAVAILABLE the answer is not valid gRPC"),
+        ("200", bytes(5), [("grpc-status", "7"), ("grpc-message", "no%20way%0A")], r"PERMISSION_DENIED no way[^\n]*\Z"),
+    ],
+)
+def test_an_answer_that_is_no_success_is_an_error(status, body, trailers, expected):
+    def serve(sock):
+        protocol = H2Connection(H2Configuration(client_side=False))
+        protocol.initiate_connection()
+        while not any(isinstance(event, StreamEnded) for event in protocol.receive_data(sock.recv(65_536))):
+            sock.sendall(protocol.data_to_send())
+        protocol.send_headers(1, [(":status", status)])
+        protocol.send_data(1, body, end_stream=not trailers)
+        if trailers:
+            protocol.send_headers(1, trailers, end_stream=True)
+        sock.sendall(protocol.data_to_send())
+
+    with other_server(serve) as channel, pytest.raises(CallFailed, match=expected):
+        put_and_get(channel, b"x")
