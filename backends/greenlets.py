@@ -20,9 +20,16 @@ def has_green_sockets_only() -> bool:
     """
     if _is_gevents("socket"):
         return not _is_gevents("threading")
-    if (eventlet := sys.modules.get("eventlet.patcher")) is not None and eventlet.is_monkey_patched("socket"):
-        return not eventlet.is_monkey_patched("thread")
-    return False
+    return _is_eventlets("socket") and not _is_eventlets("thread")
+
+
+def has_green_sockets() -> bool:
+    """Return True if gevent or eventlet has patched sockets, which then work only in the thread that opened them."""
+    return _is_gevents("socket") or _is_eventlets("socket")
+
+
+def _is_eventlets(module: str) -> bool:
+    return (patcher := sys.modules.get("eventlet.patcher")) is not None and bool(patcher.is_monkey_patched(module))
 
 
 def _is_gevents(module: str) -> bool:

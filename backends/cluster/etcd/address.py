@@ -37,19 +37,28 @@ class EtcdAddress:
     user: str = ""
     password: str = field(default="", repr=False)
 
-    def tls_context(self) -> ssl.SSLContext:
-        """Read the certificates. Without `ca`, the system's authorities are trusted.
+    def pems(self) -> list[bytes]:
+        """Read the certificates' files.
 
         Raises:
-            InvalidArgument: A file can't be read, or they don't go together, as while they are written.
+            InvalidArgument: One can't be read; says which.
         """
+        found: list[bytes] = []
         for option, path in self.files.items():
             try:
-                Path(path).open("rb").close()  # ssl's error would not say which file
+                found.append(Path(path).read_bytes())
             except OSError as error:
                 raise InvalidArgument(
                     f"{option}={path} in an etcd address can't be read: {error.strerror}", cause=error
                 ) from error
+        return found
+
+    def tls_context(self) -> ssl.SSLContext:
+        """Load the certificates. Without `ca`, the system's authorities are trusted.
+
+        Raises:
+            InvalidArgument: They can't be read, or don't go together, as while they are written.
+        """
         try:
             context = ssl.create_default_context(cafile=self.files.get("ca"))
             if "cert" in self.files:

@@ -2,23 +2,41 @@
 
 from __future__ import annotations
 
+import itertools
 import socket
-import threading
 import time
-from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Any
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import DecodeError  # type: ignore[import-untyped]  # the package has no types
 from h2.exceptions import H2Error
 
 from callboard.backends.cluster.address import joined
 from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.backends.greenlets import yield_until
+from callboard.backends.locks import new_lock
 
 from .connection import CallFailed, Connection, left_s
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Callable, Generator, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
+
+CONNECTIONS_MAX: Final = 16
+"""To one server. Further callers wait for their turn, which is quicker than a burst of TLS handshakes."""
+
+
+class _Slot:
+    """The place of one connection, which belongs to the holder of the lock."""
+
+    def __init__(self) -> None:
+        self.lock = new_lock()
+        self.connection: Connection | None = None
+
+    def empty(self) -> None:
+        connection, self.connection = self.connection, None
+        if connection is not None:
+            connection.close()
 
 
 class Channel:
@@ -34,32 +52,38 @@ class Channel:
             timeout_s: How long connecting may take, and the answer to a ping.
         """
         self._host, self._port = host, port
+        self._shown = joined([(host, port)])
         self._tls = tls
         self._timeout_s = timeout_s
         self._closed = False
-        self._idle: list[Connection] = []
+        self._turns = itertools.count()
+        self._slots: list[_Slot] = []
         self.after_fork()
         renew_in_children(self)
 
     def after_fork(self) -> None:
         """Start without connections. Closing a child's copy of a socket sends nothing."""
-        self._lock = threading.Lock()
-        self._busy: set[Connection] = set()
-        self._close_idle()
+        for slot in self._slots:
+            if slot.connection is not None:
+                slot.connection.socket.close()
+        self._slots = [_Slot() for _ in range(CONNECTIONS_MAX)]
 
     def call(self, method: str, request: Any, kind: Any, timeout_s: float, token: str = "") -> Any:
         """Send one request to a method such as "KV/Txn", and return its answer, a `kind`. Raises CallFailed."""
-        with self.stream(method, [request], kind, timeout_s, token, last=True) as answers:
-            answer = next(answers, None)
-            if answer is None or next(answers, None) is not None:  # the second also waits for the call's status
-                raise CallFailed("INTERNAL", "the call did not get exactly one answer")
-        return answer
+        return self.stream(method, [request], kind, timeout_s, token, _only_answer, last=True)
 
-    @contextmanager
-    def stream(
-        self, method: str, requests: Sequence[Any], kind: Any, timeout_s: float, token: str, *, last: bool = False
-    ) -> Generator[Iterator[Any]]:
-        """Send requests, and give an iterator over their answers. Leaving the block cancels the call.
+    def stream[T](
+        self,
+        method: str,
+        requests: Sequence[Any],
+        kind: Any,
+        timeout_s: float,
+        token: str,
+        read: Callable[[Iterator[Any]], T],
+        *,
+        last: bool = False,
+    ) -> T:
+        """Send requests, and return what `read` makes of their answers. The call is then cancelled.
 
         Without `last`, the request side stays open, because etcd's grpc-proxy treats closing it as a cancellation.
 
@@ -70,17 +94,21 @@ class Channel:
         headers = [
             (":method", "POST"),
             (":scheme", "https" if self._tls else "http"),
-            (":authority", joined([(self._host, self._port)])),
+            (":authority", self._shown),
             (":path", f"/etcdserverpb.{method}"),
             ("content-type", "application/grpc"),
             ("te", "trailers"),
             *([("token", token)] if token else []),
         ]
+
+        def exchange(connection: Connection) -> T:
+            connection.send(headers, [request.SerializeToString() for request in requests], end_s, last=last)
+            result = read(map(kind.FromString, connection.messages()))
+            connection.end_call()
+            return result
+
         try:
-            with self._connection(end_s) as connection:
-                connection.send(headers, [request.SerializeToString() for request in requests], end_s, last=last)
-                yield map(kind.FromString, connection.messages())
-                connection.end_call()
+            return self._with_connection(exchange, end_s)
         except CallFailed as error:
             if time.monotonic() < end_s:
                 raise
@@ -89,63 +117,61 @@ class Channel:
             self._close_idle()  # they have probably shared its fate, and each would cost a caller one try
             status = "DEADLINE_EXCEEDED" if isinstance(error, TimeoutError) else "UNAVAILABLE"
             raise CallFailed(status, _reason(error)) from None  # h2's errors can quote a header
+        finally:
+            if self._closed:
+                self._close_idle()
 
     def close(self) -> None:
         """Close all connections; calls under way fail. Idempotent."""
         notice_fork()
-        with self._lock:
-            self._closed = True
-            for connection in self._busy:
+        self._closed = True
+        for slot in self._slots:
+            if (connection := slot.connection) is not None:
                 connection.abort()
         self._close_idle()
 
-    @contextmanager
-    def _connection(self, end_s: float) -> Generator[Connection]:
-        """Lend a connection. It is kept for the next call only if the block ends without an exception."""
+    def _with_connection[T](self, use: Callable[[Connection], T], end_s: float) -> T:
+        """Lend a connection. It is kept for the next call only if `use` returns."""
         notice_fork()
-        connection = self._take_idle() or self._connect(min(end_s, time.monotonic() + self._timeout_s))
-        reusable = False
-        try:
-            with self._lock:
-                if self._closed:
-                    raise ConnectionError("the channel is closed")
-                self._busy.add(connection)
-            yield connection
-            reusable = True
-        finally:
-            with self._lock:
-                self._busy.discard(connection)
-                if reusable and not self._closed:
-                    self._idle.append(connection)
-                else:
-                    connection.socket.close()
+        slot = next((slot for slot in self._slots if not slot.lock.locked()), None)
+        slot = slot or self._slots[next(self._turns) % CONNECTIONS_MAX]
+        yield_until(lambda: not slot.lock.locked())
+        with slot.lock:  # it needs no timeout, since the calls before this one have their deadlines
+            left_s(end_s)  # a call that has waited too long must not cost the next its connection
+            try:
+                if slot.connection is None or not slot.connection.is_usable():
+                    slot.empty()
+                    self._check_open()
+                    slot.connection = self._connect(min(end_s, time.monotonic() + self._timeout_s))
+                self._check_open()  # from here on, `close` finds the connection
+                return use(slot.connection)
+            except BaseException:
+                slot.empty()
+                raise
 
-    def _take_idle(self) -> Connection | None:
-        while True:
-            with self._lock:
-                if not self._idle:
-                    return None
-                connection = self._idle.pop()
-            if connection.is_alive():
-                return connection
-            connection.socket.close()
+    def _check_open(self) -> None:
+        if self._closed:
+            raise ConnectionError("the channel is closed")
 
     def _close_idle(self) -> None:
-        with self._lock:
-            idle, self._idle = self._idle, []
-        for connection in idle:
-            connection.socket.close()
+        for slot in self._slots:
+            if not slot.lock.locked():
+                with slot.lock:
+                    slot.empty()
 
     def _connect(self, end_s: float) -> Connection:
         """Connect to the first of the host's IP addresses that answers. They share the time, as one may be silent."""
-        found = socket.getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM)
+        try:
+            found = socket.getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM)
+        except (OSError, UnicodeError) as error:  # the second is for a name such as "a..b"
+            raise ConnectionError(f"can't look up {self._host}: {error}") from error
         reason = ""
         for number, (family, _, _, _, address) in enumerate(found):
             try:
                 return self._connect_to(family, address, time.monotonic() + left_s(end_s) / (len(found) - number))
             except (OSError, H2Error) as error:
                 reason = _reason(error)
-        raise ConnectionError(f"can't connect to {joined([(self._host, self._port)])}: {reason}")
+        raise ConnectionError(f"can't connect to {self._shown}: {reason}")
 
     def _connect_to(self, family: socket.AddressFamily, address: Any, end_s: float) -> Connection:
         with ExitStack() as on_failure:
@@ -160,6 +186,13 @@ class Channel:
             connection.greet(end_s)
             on_failure.pop_all()
         return connection
+
+
+def _only_answer(answers: Iterator[Any]) -> Any:
+    answer = next(answers, None)
+    if answer is None or next(answers, None) is not None:  # the second also waits for the call's status
+        raise CallFailed("INTERNAL", "the call did not get exactly one answer")
+    return answer
 
 
 def _reason(error: Exception) -> str:

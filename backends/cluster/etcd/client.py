@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import secrets
 import time
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from etcd3 import etcdrpc  # type: ignore[import-untyped]  # the package has no types
@@ -22,7 +22,7 @@ from .connection import CallFailed
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Callable, Generator, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
 _LOG: Final = logging.getLogger(__name__)
 RETRY_S: Final = 0.5
@@ -49,6 +49,7 @@ class Login:
     def __init__(self, url: str) -> None:
         """Parse the address and read its certificates, without requesting a token. Raises InvalidArgument."""
         self.address = parse_address(url)
+        self._pems = self.address.pems()
         self._tls = self.address.tls_context() if self.address.tls else None
         self.token = ""
         self._login = logins.Login(url, _is_refusal, self._renewed)
@@ -62,9 +63,10 @@ class Login:
         return bool(self.address.user)
 
     def tls_context(self) -> ssl.SSLContext:
-        """Read the certificates for a new connection. If they can't be used, return those that were read last."""
+        """Return the context for a new connection: of today's certificates, or of the last that could be used."""
         try:
-            self._tls = self.address.tls_context()
+            if (pems := self.address.pems()) != self._pems or self._tls is None:
+                self._tls, self._pems = self.address.tls_context(), pems
         except InvalidArgument as error:  # they may be mid-rotation
             if self._tls is None:
                 raise
@@ -122,8 +124,7 @@ class EtcdClient:
         request, kind = etcdrpc.LeaseKeepAliveRequest(ID=lease), etcdrpc.LeaseKeepAliveResponse
 
         def first_answer(server: Channel, timeout_s: float, token: str) -> Any:
-            with server.stream("Lease/LeaseKeepAlive", [request], kind, timeout_s, token) as answers:
-                return next(answers, None)
+            return server.stream("Lease/LeaseKeepAlive", [request], kind, timeout_s, token, _first)
 
         answer = self._retry(first_answer)
         return int(answer.header.raft_term) if answer is not None and answer.TTL > 0 else 0
@@ -133,13 +134,11 @@ class EtcdClient:
         with suppress(LeaseGone):
             self._call("Lease/LeaseRevoke", etcdrpc.LeaseRevokeRequest(ID=lease), etcdrpc.LeaseRevokeResponse)
 
-    @contextmanager
-    def watch(self, requests: Sequence[Any], timeout_s: float) -> Generator[Iterator[Any]]:
-        """Give a stream of events, which raises CallFailed after `timeout_s`, or when the client is closed."""
+    def watch(self, requests: Sequence[Any], timeout_s: float, read: Callable[[Iterator[Any]], None]) -> None:
+        """Give `read` a stream of events, which raises CallFailed after `timeout_s`, or when the client is closed."""
         server = self._pick()
         token = self.login.token_for(server, self._share_s)
-        with server.stream("Watch/Watch", requests, etcdrpc.WatchResponse, timeout_s, token) as answers:
-            yield answers
+        server.stream("Watch/Watch", requests, etcdrpc.WatchResponse, timeout_s, token, read)
 
     def failed(self) -> None:
         """Record a stream's failure. The next call prefers other servers, with a new token."""
@@ -202,6 +201,10 @@ class EtcdClient:
 
     def _unavailable(self, what: str, cause: Exception | None = None) -> ClusterUnavailable:
         return ClusterUnavailable(f"the cluster on {self.login.address.shown} {what}", cause=cause)
+
+
+def _first(answers: Iterator[Any]) -> Any:
+    return next(answers, None)
 
 
 def _is_refusal(error: Exception) -> bool:

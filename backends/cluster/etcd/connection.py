@@ -9,11 +9,12 @@ import logging
 import math
 import socket
 import struct
+import threading
 import time
 from collections import deque
 from contextlib import suppress
 from ssl import SSLWantReadError
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, override
 from urllib.parse import unquote_to_bytes
 
 import grpc  # type: ignore[import-untyped]  # the package has no types
@@ -23,10 +24,14 @@ from h2.errors import ErrorCodes
 from h2.exceptions import H2Error
 from h2.settings import SettingCodes
 
+from callboard.backends.greenlets import has_green_sockets
+from callboard.backends.locks import new_lock
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
+
+    from hyperframe.frame import Frame, GoAwayFrame
 
 ANSWER_MAX_BYTES: Final = 32 << 20
 PING_S: Final = 10.0
@@ -53,6 +58,13 @@ class CallFailed(Exception):
 
 class _Protocol(H2Connection):
     MAX_CLOSED_STREAMS = 100  # the default remembers 65,536 calls, which takes megabytes
+    last_stream_id = math.inf
+    """The last call that the server will answer, once it has said that it retires the connection."""
+
+    @override
+    def _receive_goaway_frame(self, frame: GoAwayFrame) -> tuple[list[Frame], list[events.Event]]:
+        self.last_stream_id = frame.last_stream_id  # h2 would refuse all further frames, also that call's answer
+        return [], []
 
 
 class Connection:
@@ -62,6 +74,8 @@ class Connection:
         """Take a connected socket. The server has `timeout_s` to answer a ping."""
         self.socket = sock
         self._timeout_s = timeout_s
+        self._only_thread = threading.get_native_id() if has_green_sockets() else None
+        self._closing = new_lock()
         self._protocol = _Protocol()
         self._events: deque[events.Event] = deque()
         self._stream_id = 0
@@ -78,13 +92,15 @@ class Connection:
         while not self._greeted:
             self._wait()
 
-    def is_alive(self) -> bool:
-        """Read what came while it was idle, and return False if the server has ended it."""
+    def is_usable(self) -> bool:
+        """Read what came while it was idle, and return True if this thread can begin a call on it."""
+        if self._only_thread not in {None, threading.get_native_id()}:
+            return False
         try:
             for _ in range(_IDLE_READS_MAX):
                 self._read(0.0)
         except BlockingIOError, SSLWantReadError:
-            return True
+            return self._protocol.last_stream_id == math.inf
         except OSError, H2Error:
             return False
         return False  # no healthy server has so much to say to an idle client
@@ -139,11 +155,18 @@ class Connection:
 
     def abort(self) -> None:
         """Make the call of another thread fail at once."""
-        with suppress(OSError):  # it is closed already
+        with self._closing, suppress(OSError):  # it is closed already
             socket.socket.shutdown(self.socket, socket.SHUT_RDWR)  # that of TLS would first turn encryption off
+
+    def close(self) -> None:
+        """Close the socket. Idempotent."""
+        with self._closing:  # else `abort` could hit another socket that has got its number
+            self.socket.close()
 
     def _wait(self) -> None:
         """Send what is ready, and wait for the server's next bytes. A long wait pings it."""
+        if self._stream_id > self._protocol.last_stream_id:
+            raise ConnectionError("the server ended the connection")
         wait_s = left_s(self._end_s)
         self._flush(wait_s)
         if wait_s <= PING_S + self._timeout_s:
@@ -171,8 +194,6 @@ class Connection:
         if not (data := self.socket.recv(_READ_BYTES)):
             raise ConnectionError("the server closed the connection")
         for event in self._protocol.receive_data(data):
-            if isinstance(event, events.ConnectionTerminated):
-                raise ConnectionError("the server ended the connection")
             if isinstance(event, events.DataReceived):
                 self._protocol.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
             self._greeted |= isinstance(event, events.RemoteSettingsChanged)

@@ -8,13 +8,14 @@ import threading
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.backends.locks import new_lock
 from callboard.backends.threads import join_thread, started
 from callboard.core.errors import ClusterUnavailable
 
 from .connection import CallFailed
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from .client import EtcdClient
 
@@ -47,7 +48,7 @@ class EtcdNotifier:
 
     def after_fork(self) -> None:
         """Forget the parent's thread in a forked child."""
-        self._lock = threading.Lock()
+        self._lock = new_lock()
         self._thread: threading.Thread | None = None
 
     def listen(self) -> None:
@@ -68,21 +69,20 @@ class EtcdNotifier:
 
     def _run(self) -> None:
         while not self._closing.is_set():
+            timeout_s = STREAM_S * (0.5 + random.random() / 2)  # noqa: S311 - spreads reconnects, no secret
             try:
-                self._read_stream()
+                self._client.watch(self._requests, timeout_s, self._read_stream)
             except CallFailed as error:
                 if error.status != "DEADLINE_EXCEEDED" and not self._closing.is_set():
                     self._client.failed()
                     _LOG.debug("no notifications from etcd, trying again: %s", error)
             except ClusterUnavailable as error:
                 _LOG.debug("no notifications from etcd, trying again: %s", error)
-            self._closing.wait(_PAUSE_S * (0.5 + random.random()))  # noqa: S311 - spreads reconnects, no secret
+            self._closing.wait(_PAUSE_S * (0.5 + random.random()))  # noqa: S311 - as above
 
-    def _read_stream(self) -> None:
+    def _read_stream(self, answers: Iterator[Any]) -> None:
         """Notify for each event of one stream, until it ends."""
-        timeout_s = STREAM_S * (0.5 + random.random() / 2)  # noqa: S311 - as above
-        with self._client.watch(self._requests, timeout_s) as answers:
-            for answer in answers:
-                if answer.canceled:
-                    return
-                self._notify()
+        for answer in answers:
+            if answer.canceled:
+                return
+            self._notify()

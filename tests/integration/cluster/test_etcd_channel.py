@@ -1,12 +1,16 @@
 """gRPC over HTTP/2 to etcd: kept connections, large messages, and servers that are silent or no etcd."""
 
+import os
 import socket
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from uuid import uuid4
 
 import etcdkit
+import pinned
 import pytest
 import servers
 from etcd3 import etcdrpc
@@ -14,12 +18,13 @@ from etcdkit import WAIT_S
 from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.events import StreamEnded
+from hyperframe.frame import GoAwayFrame
 from kit import eventually
 from servers.process import HOST
 
 from callboard.backends.cluster.etcd import connection
 from callboard.backends.cluster.etcd import requests as ask
-from callboard.backends.cluster.etcd.channel import Channel
+from callboard.backends.cluster.etcd.channel import CONNECTIONS_MAX, Channel
 from callboard.backends.cluster.etcd.connection import CallFailed
 
 pytestmark = pytest.mark.ci
@@ -43,24 +48,95 @@ def put_and_get(channel, value, timeout_s=WAIT_S):
     return channel.call("KV/Txn", request, etcdrpc.TxnResponse, timeout_s).responses[1].response_range.kvs[0].value
 
 
-def watch(channel, timeout_s=600.0):
-    return channel.stream("Watch/Watch", [ask.watch(b"nothing", prefix=False)], etcdrpc.WatchResponse, timeout_s, "")
+def watch(channel, read=list, timeout_s=600.0):
+    requests = [ask.watch(b"nothing", prefix=False)]
+    return channel.stream("Watch/Watch", requests, etcdrpc.WatchResponse, timeout_s, "", read)
+
+
+def connections(channel):
+    return [slot.connection for slot in channel._slots if slot.connection]
 
 
 def test_one_connection_carries_calls_of_any_size_and_cancelled_streams(channel):
     put_and_get(channel, b"")
-    [first] = channel._idle
+    [first] = connections(channel)
     for size in (1, 16_384, 65_535, *[1_000_000] * 10):  # past a frame, and each window of both directions
         assert put_and_get(channel, b"x" * size) == b"x" * size
-        with watch(channel) as answers:
-            assert next(answers).created
-    assert channel._idle == [first]
+        assert watch(channel, next).created
+    assert connections(channel) == [first]
 
 
-def test_each_thread_gets_its_own_answer(channel):
-    values = [b"%d" % number for number in range(200)]
-    with ThreadPoolExecutor(8) as threads:
-        assert list(threads.map(lambda value: put_and_get(channel, value), values)) == values
+def test_many_threads_share_few_connections_and_each_gets_its_own_answer(server, monkeypatch):
+    opened, greet = [], connection.Connection.greet
+    monkeypatch.setattr(connection.Connection, "greet", lambda self, end_s: (opened.append(self), greet(self, end_s)))
+    values, together = [b"%d" % number for number in range(200)], threading.Barrier(100)
+
+    def call(value):
+        together.wait(WAIT_S)
+        return put_and_get(channel, value)
+
+    with closing(Channel(HOST, server.port, None, WAIT_S)) as channel, ThreadPoolExecutor(100) as threads:
+        assert list(threads.map(call, values)) == values
+    assert len(opened) <= CONNECTIONS_MAX
+    assert [one.socket.fileno() for one in opened] == [-1] * len(opened)
+
+
+INTERRUPTED = """
+import random, signal, sys
+import callboard
+
+def interrupt(*_):
+    global armed
+    if armed:  # a signal may come after its round
+        armed = False
+        raise KeyboardInterrupt
+
+random.seed(1)
+signal.signal(signal.SIGALRM, interrupt)
+with callboard.cluster_from_url(sys.argv[1]) as cluster:
+    cluster.register("member")
+    for _ in range(1_000):
+        try:
+            armed = True
+            signal.setitimer(signal.ITIMER_REAL, random.uniform(0.0001, 0.003))
+            while signal.getitimer(signal.ITIMER_REAL)[0]:
+                cluster.nodes()
+            armed = False
+        except KeyboardInterrupt:
+            pass
+        assert [one.node for one in cluster.nodes()] == ["member"]
+"""
+
+
+@pytest.mark.linux
+def test_ctrl_c_at_any_moment_spoils_no_later_call(server):
+    subprocess.run([sys.executable, "-c", INTERRUPTED, f"{server.url}?name=interrupted"], timeout=60, check=True)
+
+
+GREEN = """
+import sys
+from gevent import monkey
+
+monkey.patch_all(thread=sys.argv[2] == "all")
+import gevent, threading, callboard
+
+with callboard.cluster_from_url(sys.argv[1]) as cluster:
+    received = threading.Event()
+    cluster.subscribe(lambda _: received.set())
+    cluster.broadcast(b"hello")
+    assert received.wait(20)
+    gevent.joinall([gevent.spawn(cluster.nodes) for _ in range(50)], raise_error=True)
+    assert gevent.get_hub().threadpool.apply(cluster.nodes) == ()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("patched", ["all", "sockets"])
+def test_greenlets_and_real_threads_share_a_cluster(server, patched):
+    command = [sys.executable, "-c", GREEN, f"{server.url}?name={patched}", patched]
+    env = os.environ | {"PYTHONPATH": pinned.packages("gunicorn")}  # it has gevent
+    done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=60, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
 
 
 def test_a_request_that_is_refused_before_it_is_sent_whole_says_why(channel):
@@ -80,33 +156,23 @@ def test_a_stream_ends_at_its_deadline(channel, monkeypatch, late_s):
     """If this process wakes late, the server's own error comes first, with another status."""
     read = connection.Connection._read
     monkeypatch.setattr(connection.Connection, "_read", lambda self, wait_s: read(self, wait_s + late_s))
-    with pytest.raises(CallFailed, match="DEADLINE_EXCEEDED"), watch(channel, 0.2) as answers:
-        list(answers)
+    with pytest.raises(CallFailed, match="DEADLINE_EXCEEDED"):
+        watch(channel, timeout_s=0.2)
 
 
 def test_closing_ends_a_stream_that_waits(channel):
-    def read():
-        with watch(channel) as answers:
-            list(answers)
-
     with ThreadPoolExecutor(1) as threads:
-        reading = threads.submit(read)
-        eventually(lambda: channel._busy, WAIT_S, "the stream has begun")
+        reading = threads.submit(watch, channel)
+        eventually(lambda: connections(channel), WAIT_S, "the stream has begun")
         channel.close()
         assert isinstance(reading.exception(WAIT_S), CallFailed)
 
 
 def test_a_stream_notices_a_server_that_hangs(server, channel, monkeypatch):
     monkeypatch.setattr(connection, "PING_S", 0.1)
-
-    def read():
-        with watch(channel) as answers:
-            for _ in answers:
-                server.pause()
-
     try:
         with pytest.raises(CallFailed, match="UNAVAILABLE no answer to a ping"):
-            read()
+            watch(channel, lambda answers: [server.pause() for _ in answers])
     finally:
         server.resume()
 
@@ -127,6 +193,11 @@ def test_a_silent_ip_address_of_a_name_is_passed_over(server, monkeypatch):
         assert put_and_get(channel, b"x") == b"x"
 
 
+def test_a_name_that_is_no_host_s_is_unavailable():
+    with closing(Channel("a..b", 1, None, WAIT_S)) as channel, pytest.raises(CallFailed, match="can't look up a"):
+        put_and_get(channel, b"x")
+
+
 @contextmanager
 def other_server(serve):
     """Yield a channel to a server that has `serve` answer its one connection."""
@@ -141,6 +212,32 @@ def other_server(serve):
         with closing(Channel(HOST, listener.getsockname()[1], None, WAIT_S)) as channel:
             yield channel
         thread.join(WAIT_S)
+
+
+def await_request(sock):
+    protocol = H2Connection(H2Configuration(client_side=False))
+    protocol.initiate_connection()
+    while not any(isinstance(event, StreamEnded) for event in protocol.receive_data(sock.recv(65_536))):
+        sock.sendall(protocol.data_to_send())
+    return protocol
+
+
+def test_a_call_is_finished_on_a_connection_that_the_server_retires():
+    """As nginx does after 1,000 calls. A repeated `release_lock` would say that the lock was not held."""
+    retired = threading.Event()
+
+    def serve(sock):
+        protocol = await_request(sock)
+        protocol.send_headers(1, [(":status", "200")])
+        protocol.send_data(1, bytes(5))
+        protocol.send_headers(1, [("grpc-status", "0")], end_stream=True)
+        sock.sendall(GoAwayFrame(last_stream_id=1).serialize() + protocol.data_to_send())
+        retired.wait(WAIT_S)
+
+    with other_server(serve) as channel:
+        assert channel.call("KV/Txn", etcdrpc.TxnRequest(), etcdrpc.TxnResponse, WAIT_S) == etcdrpc.TxnResponse()
+        assert not connections(channel)[0].is_usable()
+        retired.set()
 
 
 def test_a_server_of_another_protocol_is_unavailable():
@@ -165,10 +262,7 @@ def test_a_server_of_another_protocol_is_unavailable():
 )
 def test_an_answer_that_is_no_success_is_an_error(status, body, trailers, expected):
     def serve(sock):
-        protocol = H2Connection(H2Configuration(client_side=False))
-        protocol.initiate_connection()
-        while not any(isinstance(event, StreamEnded) for event in protocol.receive_data(sock.recv(65_536))):
-            sock.sendall(protocol.data_to_send())
+        protocol = await_request(sock)
         protocol.send_headers(1, [(":status", status)])
         protocol.send_data(1, body, end_stream=not trailers)
         if trailers:

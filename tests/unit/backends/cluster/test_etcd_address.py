@@ -90,7 +90,7 @@ def test_no_password_is_shown():
 
 def test_a_certificate_that_cannot_be_read_is_named(tmp_path):
     with pytest.raises(InvalidArgument, match=r"ca=.*/none.pem in an etcd address can't be read: No such file"):
-        parse_address(f"etcds://h?ca={tmp_path}/none.pem").tls_context()
+        parse_address(f"etcds://h?ca={tmp_path}/none.pem").pems()
 
 
 @pytest.mark.parametrize("module", ["etcd3", "h2"])
