@@ -56,6 +56,7 @@ class Channel:
         self._tls = tls
         self._timeout_s = timeout_s
         self._closed = False
+        self._answered_s = 0.0
         self._turns = itertools.count()
         self._slots: list[_Slot] = []
         self.after_fork()
@@ -90,7 +91,6 @@ class Channel:
         Raises:
             CallFailed: The server sent an error, the connection broke, or `timeout_s` is over.
         """
-        end_s = time.monotonic() + timeout_s
         headers = [
             (":method", "POST"),
             (":scheme", "https" if self._tls else "http"),
@@ -101,18 +101,14 @@ class Channel:
             *([("token", token)] if token else []),
         ]
 
-        def exchange(connection: Connection) -> T:
+        def exchange(connection: Connection, end_s: float) -> T:
             connection.send(headers, [request.SerializeToString() for request in requests], end_s, last=last)
             result = read(map(kind.FromString, connection.messages()))
             connection.end_call()
             return result
 
         try:
-            return self._with_connection(exchange, end_s)
-        except CallFailed as error:
-            if time.monotonic() < end_s:
-                raise
-            raise CallFailed("DEADLINE_EXCEEDED", "timed out") from error  # etcd may call its own timeout UNKNOWN
+            return self._with_connection(exchange, timeout_s)
         except (OSError, H2Error, DecodeError) as error:
             self._close_idle()  # they have probably shared its fate, and each would cost a caller one try
             status = "DEADLINE_EXCEEDED" if isinstance(error, TimeoutError) else "UNAVAILABLE"
@@ -130,13 +126,15 @@ class Channel:
                 connection.abort()
         self._close_idle()
 
-    def _with_connection[T](self, use: Callable[[Connection], T], end_s: float) -> T:
-        """Lend a connection. It is kept for the next call only if `use` returns."""
+    def _with_connection[T](self, use: Callable[[Connection, float], T], timeout_s: float) -> T:
+        """Give `use` a connection and its deadline. The connection is kept for the next call only if that returns."""
         notice_fork()
+        began_s = time.monotonic()
         slot = next((slot for slot in self._slots if not slot.lock.locked()), None)
-        slot = slot or self._slots[next(self._turns) % CONNECTIONS_MAX]
+        slot = slot or self._slots[next(self._turns) % len(self._slots)]
         yield_until(lambda: not slot.lock.locked())
         with slot.lock:  # it needs no timeout, since the calls before this one have their deadlines
+            end_s = max(began_s, self._answered_s) + timeout_s  # waiting counts only while the server is silent
             left_s(end_s)  # a call that has waited too long must not cost the next its connection
             try:
                 if slot.connection is None or not slot.connection.is_usable():
@@ -144,10 +142,14 @@ class Channel:
                     self._check_open()
                     slot.connection = self._connect(min(end_s, time.monotonic() + self._timeout_s))
                 self._check_open()  # from here on, `close` finds the connection
-                return use(slot.connection)
-            except BaseException:
+                result = use(slot.connection, end_s)
+            except BaseException as error:
                 slot.empty()
+                if isinstance(error, CallFailed):
+                    left_s(end_s)  # past the deadline it is a timeout, which etcd may call UNKNOWN
                 raise
+            self._answered_s = time.monotonic()
+            return result
 
     def _check_open(self) -> None:
         if self._closed:

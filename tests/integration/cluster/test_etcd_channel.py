@@ -5,6 +5,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from uuid import uuid4
@@ -13,6 +14,7 @@ import etcdkit
 import pinned
 import pytest
 import servers
+from awake import awake_at_most
 from etcd3 import etcdrpc
 from etcdkit import WAIT_S
 from h2.config import H2Configuration
@@ -79,6 +81,34 @@ def test_many_threads_share_few_connections_and_each_gets_its_own_answer(server,
         assert list(threads.map(call, values)) == values
     assert len(opened) <= CONNECTIONS_MAX
     assert [one.socket.fileno() for one in opened] == [-1] * len(opened)
+
+
+def test_the_wait_for_a_connection_does_not_count_while_the_server_answers(channel):
+    """The first caller's slow reading takes the second's whole timeout."""
+    del channel._slots[1:]
+    reading = threading.Event()
+
+    def read(_):
+        reading.set()
+        time.sleep(1.2)  # past the other's deadline, which only the clock tells
+
+    with ThreadPoolExecutor(1) as threads:
+        first = threads.submit(watch, channel, read)
+        assert reading.wait(WAIT_S)
+        assert put_and_get(channel, b"x", timeout_s=1.0) == b"x"
+        first.result()
+
+
+def test_callers_that_wait_for_a_hanging_server_fail_together(server, channel):
+    put_and_get(channel, b"before")
+    del channel._slots[1:]
+    server.pause()
+    try:
+        with awake_at_most(5.0), ThreadPoolExecutor(40) as threads:
+            calls = [threads.submit(put_and_get, channel, b"x", 0.5) for _ in range(40)]
+    finally:
+        server.resume()
+    assert all(isinstance(call.exception(), CallFailed) for call in calls)
 
 
 INTERRUPTED = """
