@@ -60,6 +60,8 @@ class Part:
     _key: bytes
     _store_id: bytes
     _seen: int
+    _loss = ""
+    """The error's text once a node's store has lost writes. Later writes of others would hide that from the scripts."""
     _check: ServerCheck
     _replicas: Replicas | None
     """None for the cluster's entries, which wait for no replica."""
@@ -110,6 +112,8 @@ class Part:
 
         With `replicated`, wait until the server's replicas have its writes.
         """
+        if self._loss:
+            raise StoreReset(self._loss)
         wait = self._replica_wait(sum(map(len, packed))) if replicated else None
         clock = self._options.clock_ms
         head = pack_arguments(
@@ -139,6 +143,8 @@ class Part:
         refusal = self._refusal(answer[0], answer[2:])
         if self._options.goes_on and isinstance(refusal, StoreReset):
             self._store_id = self._open()
+        elif answer[0] == b"rewound":
+            self._loss = str(refusal)
         raise refusal
 
     def make_room(self, need_bytes: int) -> int:

@@ -243,6 +243,12 @@ def test_a_store_that_lost_writes_is_noticed_by_who_wrote_them(server: RedisServ
             store.push([job("c")])
         with opened(server.url) as fresh:
             assert fresh.push([job("c")]).new == 1
+            for number in range(10):  # the writes of others take the count past the lost one
+                fresh.push([job(f"later-{number}")])
+            for operation in (lambda: store.push([job("d")]), store.counts):
+                with pytest.raises(StoreReset, match="lost writes"):
+                    operation()
+            assert fresh.job("d") is None
 
 
 @pytest.mark.ci
