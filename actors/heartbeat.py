@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from callboard.actors.admin.node_status import StatusWriter
 from callboard.actors.framework.base import CLUSTER, DISPATCHER, SUPERVISOR, WORKER, Actor, Parts, handles
 from callboard.core.cluster.election import margin_s
-from callboard.core.errors import Conflict, QueueError, SessionEnded, StoreError
+from callboard.core.errors import Conflict, QueueError, SessionEnded, StoreError, WritesLost
 from callboard.core.leader.failure_detector import MEMBER_SHARE
 from callboard.core.leader.sessions import SameNameSession, wait_for
 from callboard.core.leader.stored_holds import holds_in, read_holds
@@ -93,6 +93,7 @@ class Heartbeat(Actor):
             except Conflict as error:
                 self.tell_self(self._read_name_holder(started_s, str(error)))
             except QueueError as error:
+                self._exit_if_writes_lost(error)
                 self.tell_self(OpenAnswered(started_s, error=str(error), broken=isinstance(error, StoreError)))
             else:
                 self._opened = session
@@ -168,6 +169,7 @@ class Heartbeat(Actor):
         except SessionEnded:
             return BeatAnswered(started_s, ended=True)
         except QueueError as error:
+            self._exit_if_writes_lost(error)
             return BeatAnswered(started_s, error=str(error), broken=isinstance(error, StoreError))
         return BeatAnswered(
             started_s,
@@ -259,6 +261,12 @@ class Heartbeat(Actor):
         ttl_s = self.parts.config.session_ttl_s
         self._deadline_s = max(self._deadline_s, started_s + ttl_s - margin_s(ttl_s))
         self.parts.directory.tell_all(WORKER, LeaseExtended(self._deadline_s, held))
+
+    def _exit_if_writes_lost(self, error: QueueError) -> None:
+        """Exit at once, from any thread: no wait brings lost writes back."""
+        if isinstance(error, WritesLost):
+            self.parts.lost_writes[0] = True
+            self.parts.exit_node(1, error.message)
 
     def _failed(self, message: BeatAnswered | OpenAnswered) -> None:
         """Wait out an outage. Exit if the store stays replaced, corrupt or too new for a session TTL."""

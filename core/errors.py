@@ -189,6 +189,10 @@ class StoreReset(StoreError):
     """Raised when the store is not the one that this node opened: it was emptied or replaced."""
 
 
+class WritesLost(StoreReset):
+    """Raised by a node's store once it has lost acknowledged writes. Only a new node can work on what is left."""
+
+
 class CodecError(QueueError):
     """Raised when data from a socket, store or file can't be decoded, or exceeds a limit."""
 

@@ -81,6 +81,7 @@ class Parts:
         meters: Each Worker's metrics; they survive its restarts.
         scraped_s: A one-item list with the time of the last metrics scrape, by CLOCK_BOOTTIME.
         registered_s: A one-item list with the start of the last successful registration, by CLOCK_BOOTTIME.
+        lost_writes: A one-item list, true if the node exits because its store has lost writes.
         serving: A one-item list, true while the node has a session and the store is available.
         session_attempted: Set once the first attempt to open a session has succeeded or failed.
         known_jobs: The app's job names and the node's payload key fingerprints (`core/storage/payload_keys.py`).
@@ -121,6 +122,7 @@ class Parts:
     metered: bool = False
     scraped_s: list[float] = field(default_factory=lambda: [-math.inf])
     registered_s: list[float] = field(default_factory=lambda: [-math.inf])
+    lost_writes: list[bool] = field(default_factory=lambda: [False])
     serving: list[bool] = field(default_factory=lambda: [False])
     known_jobs: list[str] = field(default_factory=list[str])
     breaker_names: set[str] = field(default_factory=set[str])

@@ -13,6 +13,7 @@ from callboard.core.errors import (
     StoreError,
     StoreReset,
     StoreUnavailable,
+    WritesLost,
 )
 
 from .client import Refused, is_full, pack
@@ -113,7 +114,7 @@ class Part:
         With `replicated`, wait until the server's replicas have its writes.
         """
         if self._loss:
-            raise StoreReset(self._loss)
+            raise WritesLost(self._loss)
         wait = self._replica_wait(sum(map(len, packed))) if replicated else None
         clock = self._options.clock_ms
         head = pack_arguments(
@@ -145,6 +146,7 @@ class Part:
             self._store_id = self._open()
         elif answer[0] == b"rewound":
             self._loss = str(refusal)
+            raise WritesLost(self._loss)
         raise refusal
 
     def make_room(self, need_bytes: int) -> int:

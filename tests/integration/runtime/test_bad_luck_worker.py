@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -10,6 +11,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import servers
 from kit import ROOT, eventually
 
 import callboard
@@ -141,6 +143,39 @@ def test_one_that_was_killed_too_often_or_asked_to_stop_is_gone_until_its_worker
     assert asked.endswith(f" ended with exit code {code}")
     assert result == "None"
     assert f"callboard: {asked}; this program's worker runs no jobs until you stop() it and" in done.stderr
+
+
+LOSES_WRITES = (
+    WORK
+    + """
+import contextlib
+import os
+import redis
+
+if __name__ == "__main__":
+    queue, admin = callboard.connect(os.environ["ADDRESS"]), redis.Redis.from_url(os.environ["ADDRESS"], protocol=2)
+    with callboard.Worker(queue, callboard.WorkerConfig(log_style="off", session_ttl=600)) as worker:
+        first = worker.pool.handle._process
+        [key] = admin.keys("*:store")
+        for _ in range(50):
+            queue.result(queue.push(work.bind()), timeout=30)
+        admin.hset(key, "writes", 1)  # as a replica that was behind has it
+        admin.client_kill_filter(_type="pubsub")  # a failover also ends the connections
+        first.wait(30)  # long before its session would end
+        with contextlib.suppress(callboard.core.errors.StoreReset):  # a program gets it once
+            queue.stats()
+        print(queue.result(queue.push(work.bind()), timeout=30))
+"""
+)
+
+
+@pytest.mark.slow
+def test_a_node_whose_redis_has_lost_writes_exits_at_once_and_is_started_again(tmp_path, monkeypatch):
+    with servers.redis() as server:
+        monkeypatch.setenv("ADDRESS", server.url)
+        done = run(tmp_path, LOSES_WRITES)
+    assert done.stdout == "None\n", done.stderr
+    assert re.search(r"it has lost writes .*; it is started again\n", done.stderr)
 
 
 FORKS = (
