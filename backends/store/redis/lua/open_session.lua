@@ -1,5 +1,5 @@
 -- needs: wait_lists, queues, pools
--- Arg = {node, boot_id, info, ttl_ms, pools, host, pid, known (digests of its job names)}.
+-- Arg = {node, boot_id, info, ttl_ms, pools, host, pid, known (digests of its job names), database}.
 local held = CALL('HGET', P .. 'sessions', A[Arg.node])
 if held then
   local key = P .. 's:' .. held
@@ -19,7 +19,10 @@ if held then
   end
 end
 -- Numbers start from the time in seconds, so that none is reissued if the server loses its newest writes.
-local session = math.max((tonumber(CALL('HGET', KEYS[1], 'session') or '') or 0) + 1, math.floor(NOW / 1000))
+-- Each database has its own range: a session names the channel of its jobs, and all databases share the channels.
+-- They stay below 1e14, from where `..` would round them.
+local first = A[Arg.database] % 10000 * 1e10 + math.floor(NOW / 1000)
+local session = math.max((tonumber(CALL('HGET', KEYS[1], 'session') or '') or 0) + 1, first)
 local key = P .. 's:' .. session
 local more = raised(key, A[Arg.pools])
 SET.session = session

@@ -251,6 +251,15 @@ def test_a_store_that_lost_writes_is_noticed_by_who_wrote_them(server: RedisServ
             assert fresh.job("d") is None
 
 
+def test_stores_in_two_databases_of_a_server_share_no_session_number(server: RedisServer):
+    """It names the channel on which a node gets jobs, and all databases share the channels."""
+    given = []
+    for database in (0, 1, 15):
+        with opened(f"{server.url.rpartition('/')[0]}/{database}") as store:
+            given += [store.open_session(NodeInfo(f"n{n}", f"boot{n}"), 5.0, POOL) for n in range(20)]
+    assert len(set(given)) == 60
+
+
 @pytest.mark.ci
 def test_after_a_rewind_no_token_or_session_is_given_again(server: RedisServer):
     with opened(server.url) as paused, client(server) as admin:
