@@ -30,7 +30,9 @@ def test_every_job_outlasts_the_outage():
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [seed for seed in SEEDS if seed % 5][:4])
 def test_held_jobs_end_despite_other_faults(seed):
-    assert "dispatcher.retries_held" in {what for _, _, what, _ in simulate(seed).world.story}
+    happened = {what for _, _, what, _ in simulate(seed).world.story}
+    # Each shows an open breaker. A leader logs none for a write whose reply is lost.
+    assert happened & {"dispatcher.retries_held", "dispatcher.retry_tried", "dispatcher.retries_released"}
 
 
 def nodes_hold_nothing(patch):
