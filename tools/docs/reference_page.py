@@ -323,6 +323,7 @@ Events of level `info` summarise batches. Events of level `debug` are about sing
 somebody follows them (`callboard events --follow`), or if the node's log level is `debug`. A log of level `info`
 also has up to 100 retries a second and, as text, up to 20 ends of single jobs a second.
 `cancel --all` logs no `order.given` for jobs that wait in the store, and `callboard changes` counts them.
+A node logs a change after the store has confirmed it, so a crash or a lost reply can leave one without an event.
 
 | event | level | meaning, and further fields |
 |---|---|---|

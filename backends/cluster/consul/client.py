@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-import socket
 import threading
 import time
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from weakref import WeakSet
 
@@ -19,12 +17,14 @@ from urllib3.connectionpool import HTTPConnectionPool, HTTPSConnectionPool
 from urllib3.exceptions import MaxRetryError, NewConnectionError
 
 from callboard.backends.forks import notice_fork, renew_in_children
+from callboard.backends.sockets import shut_down
 from callboard.core.definitions.signatures import signature_of
 from callboard.core.errors import ClusterUnavailable
 
 from .address import parse_address
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Sequence
 
     from requests import PreparedRequest, Response, Session
@@ -332,5 +332,4 @@ class Transport(HTTPAdapter):
             self._closed = True
             sockets = list(self._sockets)
         for sock in sockets:
-            with suppress(OSError):
-                sock.shutdown(socket.SHUT_RDWR)
+            shut_down(sock)

@@ -7,12 +7,10 @@ from __future__ import annotations
 
 import logging
 import math
-import socket
 import struct
 import threading
 import time
 from collections import deque
-from contextlib import suppress
 from ssl import SSLWantReadError
 from typing import TYPE_CHECKING, Final, override
 from urllib.parse import unquote_to_bytes
@@ -26,9 +24,11 @@ from h2.settings import SettingCodes
 
 from callboard.backends.greenlets import has_green_sockets
 from callboard.backends.locks import new_lock
+from callboard.backends.sockets import shut_down
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Iterator, Sequence
 
     from hyperframe.frame import Frame, GoAwayFrame
@@ -155,8 +155,8 @@ class Connection:
 
     def abort(self) -> None:
         """Make the call of another thread fail at once."""
-        with self._closing, suppress(OSError):  # it is closed already
-            socket.socket.shutdown(self.socket, socket.SHUT_RDWR)  # that of TLS would first turn encryption off
+        with self._closing:
+            shut_down(self.socket)
 
     def close(self) -> None:
         """Close the socket. Idempotent."""

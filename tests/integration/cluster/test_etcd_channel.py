@@ -169,6 +169,31 @@ def test_greenlets_and_real_threads_share_a_cluster(server, patched):
     assert (done.returncode, done.stderr) == (0, "")
 
 
+EVENTLET = """
+import sys, warnings
+
+warnings.simplefilter("ignore")  # that eventlet is deprecated
+import eventlet
+
+eventlet.monkey_patch()
+import threading, callboard
+
+with callboard.cluster_from_url(sys.argv[1]) as cluster:
+    received = threading.Event()
+    cluster.subscribe(lambda _: received.set())
+    cluster.broadcast(b"hello")
+    assert received.wait(20)
+"""
+
+
+@pytest.mark.linux
+def test_a_cluster_that_listens_closes_under_eventlet(server):
+    command = [sys.executable, "-c", EVENTLET, f"{server.url}?name=eventlet"]
+    env = os.environ | {"PYTHONPATH": pinned.packages("broker-addons")}  # it has eventlet
+    done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=60, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 def test_a_request_that_is_refused_before_it_is_sent_whole_says_why(channel):
     with pytest.raises(CallFailed, match=r"RESOURCE_EXHAUSTED .*larger than max"):
         put_and_get(channel, b"x" * 8_000_000)
