@@ -21,8 +21,10 @@ end
 -- Numbers start from the time in seconds, so that none is reissued if the server loses its newest writes.
 -- Each database has its own range: a session names the channel of its jobs, and all databases share the channels.
 -- They stay below 1e14, from where `..` would round them.
-local first = A[Arg.database] % 10000 * 1e10 + math.floor(NOW / 1000)
-local session = math.max((tonumber(CALL('HGET', KEYS[1], 'session') or '') or 0) + 1, first)
+local range = A[Arg.database] % 10000
+local last = tonumber(CALL('HGET', KEYS[1], 'session') or '') or 0
+if math.floor(last / 1e10) ~= range then last = 0 end  -- as in a copy from another database
+local session = math.max(last + 1, range * 1e10 + math.floor(NOW / 1000))
 local key = P .. 's:' .. session
 local more = raised(key, A[Arg.pools])
 SET.session = session

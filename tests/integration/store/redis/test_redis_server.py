@@ -7,6 +7,7 @@ import queue
 import socket
 import threading
 from contextlib import ExitStack, closing
+from itertools import product
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
@@ -258,6 +259,20 @@ def test_stores_in_two_databases_of_a_server_share_no_session_number(server: Red
         with opened(f"{server.url.rpartition('/')[0]}/{database}") as store:
             given += [store.open_session(NodeInfo(f"n{n}", f"boot{n}"), 5.0, POOL) for n in range(20)]
     assert len(set(given)) == 60
+
+
+def test_copies_of_a_store_in_other_databases_share_no_session_number(server: RedisServer):
+    base = server.url.rpartition("/")[0]
+    with opened(f"{base}/3") as original:
+        given = [original.open_session(NodeInfo("n", "boot"), 5.0, POOL)]
+    with client(server) as admin, admin.client() as source:
+        source.select(3)
+        for key, database in product(source.keys(), (0, 1, 4)):
+            source.copy(key, key, destination_db=database)
+    for database in (0, 1, 3, 4):
+        with opened(f"{base}/{database}") as store:
+            given += [store.open_session(NodeInfo(f"n{n}", f"boot{n}"), 5.0, POOL) for n in range(3)]
+    assert len(set(given)) == 13
 
 
 @pytest.mark.ci
