@@ -75,6 +75,15 @@ def push(number):
 
 list(greenlets.imap(push, range(40)))  # more than a pool has connections
 """
+CLOSES = (
+    GREENLETS.partition("def push")[0]
+    + """
+import contextlib
+
+with contextlib.closing(callboard.connect(os.environ["STORE"])) as queue, contextlib.suppress(TimeoutError):
+    queue.result(queue.push(mail.bind()), timeout=1)
+"""
+)
 
 
 def stored_by(program, url, *arguments, **variables):
@@ -108,3 +117,11 @@ def test_an_exit_handler_pushes_to_a_queue_that_was_opened_after_its_registratio
 def test_first_pushes_from_many_greenlets(kind, library, threads, tmp_path):
     with store_url(kind, tmp_path) as url:
         assert stored_by(GREENLETS, url, library, threads, PYTHONPATH=pinned.packages("broker-addons")) == 80
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("library", ["gevent", "eventlet"])
+@pytest.mark.parametrize("kind", STORES)
+def test_a_queue_that_has_waited_for_a_result_closes_among_greenlets(kind, library, tmp_path):
+    with store_url(kind, tmp_path) as url:
+        assert stored_by(CLOSES, url, library, "green", PYTHONPATH=pinned.packages("broker-addons")) == 1
