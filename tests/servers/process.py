@@ -57,6 +57,7 @@ class Server:
     stop_signal = signal.SIGTERM
     death_signal = signal.SIGKILL
     ours = True
+    ready_s = _READY_S
 
     def __init__(self, programs: Programs) -> None:
         self.programs = programs
@@ -139,7 +140,7 @@ class Server:
         Raises:
             Broken: Raised when it ends instead, or takes too long.
         """
-        end_s, last = time.monotonic() + _READY_S, ""
+        end_s, last = time.monotonic() + self.ready_s, ""
         while True:
             if self._popen.poll() is not None:
                 raise self._broken(f"ended with {self._popen.returncode} instead of starting")
@@ -153,7 +154,7 @@ class Server:
                 last = repr(error)
             if time.monotonic() > end_s:
                 self.kill()
-                raise self._broken(f"not ready within {_READY_S} s ({last})")
+                raise self._broken(f"not ready within {self.ready_s} s ({last})")
             with suppress(subprocess.TimeoutExpired):
                 self._popen.wait(0.01)  # what else could end the wait; readiness tells no event
 

@@ -14,6 +14,7 @@ class RabbitmqServer(Server):
     """One node with one user, `callboard`. It and its own port mapper listen only on the loopback interface."""
 
     name = "rabbitmq"
+    ready_s = 180.0  # its start takes over a minute beside four other tests on two cores
 
     def __init__(self) -> None:
         super().__init__(conda("rabbitmq-server", "4.2.5", "rabbitmq-server"))
