@@ -16,7 +16,7 @@ has a cell for the names of its running steps.
 | 7 | worker process | its CPU time before the running job, in ms |
 | 8 + 6 s | worker process | slot s: when its job started, in ns |
 | 9 + 6 s | worker process | slot s: index of its job, or of the last one if that has completed; 0: none |
-| 10 + 6 s | node | slot s: index of the job that has overrun |
+| 10 + 6 s | both | slot s: index of the job to stop; 0 once the worker process has interrupted it |
 | 11 + 6 s | worker process | slot s: index of the job whose own code has begun |
 | 12 + 6 s | worker process | slot s: index of the job whose time limit its steps have extended |
 | 13 + 6 s | worker process | slot s: by how much, in ms |

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from callboard.core.records import Token
 
 _EXTENDED_POLL_S: Final = 1.0
+_SIGNAL_AGAIN_S: Final = 0.1
 _QUEUED_MAX_S: Final = 0.25
 """The longest that a job stays queued in a worker process, where it was expected to wait for AHEAD_MAX_S."""
 _NO_RUN_MAX_S: Final = 30.0
@@ -105,6 +106,8 @@ class Watchdog:
         next_s = [] if decision.next_s is None else [decision.next_s]
         if extra_s:  # a step that ends early gives the rest of its time back
             next_s.append(now_s + _EXTENDED_POLL_S)
+        if self._repeat_signal(link, runs, now_s):
+            next_s.append(now_s + _SIGNAL_AGAIN_S)
         link.polls.watches_queue = False
         if context.prefers_polls(link):
             context.poll_soon(link)
@@ -157,6 +160,18 @@ class Watchdog:
             self._context.host.signal(link, SOFT_SIGNAL)
         else:
             link.socket.write(frame(ToProcess.LIMIT, index))
+
+    def _repeat_signal(self, link: ProcessLink, runs: list[tuple[Span, float]], now_s: float) -> bool:
+        """Signal again if a process has not begun to stop its job, and return True until it has.
+
+        Python runs no handler for a signal that comes just before a blocking call, until that call returns.
+        """
+        index = link.memory.words[FIRST_SLOT + OVERRUN]
+        if index not in link.work.warned or all(entry.number != index for entry, _ in runs):
+            return False
+        if now_s - link.work.warned[index] >= _SIGNAL_AGAIN_S:
+            self._context.host.signal(link, SOFT_SIGNAL)
+        return True
 
     def suspect(self, link: ProcessLink, token: Token) -> None:
         """Start the timer after which a running suspect is trusted and the next may start. Any thread may call this."""

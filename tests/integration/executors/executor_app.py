@@ -15,6 +15,7 @@ from pathlib import Path
 
 import callboard
 from callboard import current_job, job
+from callboard.backends.system import SOFT_SIGNAL
 
 with contextlib.suppress(ImportError):  # not on Windows
     import resource
@@ -356,6 +357,13 @@ def hangs(path, how):
         if how == "stubborn":
             time.sleep(1_000)
         raise
+
+
+@job
+def misses_a_signal(path):
+    """Hang, and lose the first signal, like a process that gets it just before a blocking call."""
+    usual = signal.signal(SOFT_SIGNAL, lambda *_: signal.signal(SOFT_SIGNAL, usual))
+    hangs(path, "tells")
 
 
 @job

@@ -345,6 +345,17 @@ def test_a_cancelled_job_cleans_up(rig, tmp_path, name, cleans_up):
     assert lines(path) == ["begun", cleans_up]
 
 
+@pytest.mark.linux
+def test_a_cancelled_job_cleans_up_though_its_process_has_missed_the_signal(tmp_path):
+    path = tmp_path / "seen"
+    with running("process", kill_grace_s=10.0) as rig:
+        token = rig.start("misses_a_signal", path=str(path))
+        eventually(lambda: lines(path), 10, "it runs")
+        rig.pool.cancel(token)
+        assert rig.end(token).kind == EndKind.CANCELLED
+    assert lines(path) == ["begun", "limit"]
+
+
 def test_a_job_that_will_not_stop_is_cancelled_by_the_death_of_its_process(rig, tmp_path):
     token = rig.start("hangs", path=str(tmp_path / "seen"), how="sleep")
     eventually(rig.pool.running, 10, "it runs")
