@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.pools.pending_jobs import SUSPECT_S
@@ -106,8 +107,6 @@ class Watchdog:
         next_s = [] if decision.next_s is None else [decision.next_s]
         if extra_s:  # a step that ends early gives the rest of its time back
             next_s.append(now_s + _EXTENDED_POLL_S)
-        if self._repeat_signal(link, runs, now_s):
-            next_s.append(now_s + _SIGNAL_AGAIN_S)
         link.polls.watches_queue = False
         if context.prefers_polls(link):
             context.poll_soon(link)
@@ -157,21 +156,22 @@ class Watchdog:
         link.work.warned[index] = now_s
         if self._context.kind == "process":
             link.memory.words[FIRST_SLOT + OVERRUN] = index
-            self._context.host.signal(link, SOFT_SIGNAL)
+            host = self._context.host
+            host.signal(link, SOFT_SIGNAL)
+            repeat = partial(self._repeat_signal, link, index)
+            host.io_loop.call(lambda: host.io_loop.later(now_s + _SIGNAL_AGAIN_S, repeat))
         else:
             link.socket.write(frame(ToProcess.LIMIT, index))
 
-    def _repeat_signal(self, link: ProcessLink, runs: list[tuple[Span, float]], now_s: float) -> bool:
-        """Signal again if a process has not begun to stop its job, and return True until it has.
+    def _repeat_signal(self, link: ProcessLink, index: int) -> None:
+        """Signal once more if the job has not been interrupted yet.
 
-        Python runs no handler for a signal that comes just before a blocking call, until that call returns.
+        Python runs no handler for a signal that comes just before a blocking call, until that call returns. Further
+        signals would keep a C library waiting that begins its timeout anew after each.
         """
-        index = link.memory.words[FIRST_SLOT + OVERRUN]
-        if index not in link.work.warned or all(entry.number != index for entry, _ in runs):
-            return False
-        if now_s - link.work.warned[index] >= _SIGNAL_AGAIN_S:
-            self._context.host.signal(link, SOFT_SIGNAL)
-        return True
+        with self._context.lock:
+            if not link.dead and index in link.work.warned and link.memory.words[FIRST_SLOT + OVERRUN] == index:
+                self._context.host.signal(link, SOFT_SIGNAL)
 
     def suspect(self, link: ProcessLink, token: Token) -> None:
         """Start the timer after which a running suspect is trusted and the next may start. Any thread may call this."""

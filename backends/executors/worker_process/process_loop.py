@@ -125,7 +125,7 @@ class SingleJobProcess(WorkerProcess):
         ):
             return
         self._interrupted = index
-        self.memory.words[_OVERRUN] = 0  # the node repeats the signal until then
+        self.memory.words[_OVERRUN] = 0  # else the node repeats the signal
         self._cancelled = not run.is_overdue
         is_waiting = self.aio.is_waiting
         message = run.stop(None if is_waiting else threading.get_ident(), cancelled=self._cancelled)

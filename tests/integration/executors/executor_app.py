@@ -367,6 +367,19 @@ def misses_a_signal(path):
 
 
 @job
+def waits_again_after_signals(path):
+    """Hang, after a call that begins its wait anew after each signal, as some C libraries do."""
+    usual = signal.signal(SOFT_SIGNAL, lambda *_: signal.setitimer(signal.ITIMER_REAL, 0.5))
+
+    def call_returns(*_):
+        signal.signal(SOFT_SIGNAL, usual)
+        signal.raise_signal(SOFT_SIGNAL)
+
+    signal.signal(signal.SIGALRM, call_returns)
+    hangs(path, "tells")
+
+
+@job
 def skips_errors(path):
     try:
         time.sleep(1_000)

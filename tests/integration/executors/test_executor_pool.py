@@ -346,10 +346,11 @@ def test_a_cancelled_job_cleans_up(rig, tmp_path, name, cleans_up):
 
 
 @pytest.mark.linux
-def test_a_cancelled_job_cleans_up_though_its_process_has_missed_the_signal(tmp_path):
+@pytest.mark.parametrize("name", ["misses_a_signal", "waits_again_after_signals"])
+def test_a_cancelled_job_cleans_up_though_a_signal_does_not_end_its_wait(tmp_path, name):
     path = tmp_path / "seen"
     with running("process", kill_grace_s=10.0) as rig:
-        token = rig.start("misses_a_signal", path=str(path))
+        token = rig.start(name, path=str(path))
         eventually(lambda: lines(path), 10, "it runs")
         rig.pool.cancel(token)
         assert rig.end(token).kind == EndKind.CANCELLED
